@@ -10,6 +10,7 @@ Source: Raft dissertation §6.3.
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -38,7 +39,8 @@ class Session:
         """The encoded session ID, which is part of every write in this session."""
         self._ttl_s = ttl_s
         self._next = 1
-        self._outstanding: dict[int, Operation[Any]] = {}
+        self._outstanding: deque[tuple[int, Operation[Any]]] = deque()
+        """Writes and their sequence numbers, from the oldest one that might have no result yet."""
         self._used_at = time.monotonic()
 
     @property
@@ -62,10 +64,10 @@ class Session:
         """
         outstanding = self._outstanding
         while outstanding:
-            sequence, operation = next(iter(outstanding.items()))
+            sequence, operation = outstanding[0]
             if not operation.waiter.done() and operation.session is self and operation.sequence == sequence:
                 return sequence
-            del outstanding[sequence]
+            outstanding.popleft()
         return self._next
 
     def number_all(self, operations: Iterable[Operation[Any]]) -> None:
@@ -73,7 +75,7 @@ class Session:
         for operation in operations:
             if not operation.kind.reads and operation.session is None:
                 operation.session, operation.sequence = self, self._next
-                self._outstanding[self._next] = operation
+                self._outstanding.append((self._next, operation))
                 self._next += 1
 
     def used(self) -> None:
