@@ -7,11 +7,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from raftkv.errors import Outcome
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.varint import varint
+from raftkv.pb.varint import rare_varint, varint
 
 if TYPE_CHECKING:
     from raftkv.client.transport.session import Session
@@ -244,22 +245,25 @@ def batch_request(operations: Iterable[Operation[Any]]) -> bytes:
     hand takes a tenth of the time that protobuf would take. Each batch contains the field `settled_below` only once per
     session, in the session's first write.
     """
-    frames = []
+    parts: list[bytes] = []
     last: Session | None = None
     for operation in operations:
-        command, session = _nested(operation.kind.tag, operation.request), operation.session
+        request, session = operation.request, operation.session
+        numbering = b""
         if session is not None:
-            command += session.tag + _SEQUENCE_TAG + varint(operation.sequence)
+            numbering = session.tag + _SEQUENCE_TAG + rare_varint(operation.sequence)
             if session is not last:
-                command += _SETTLED_BELOW_TAG + varint(session.settled_below)
+                numbering += _SETTLED_BELOW_TAG + rare_varint(session.settled_below)
                 last = session
-        frames.append(_nested(_COMMANDS_TAG, command))
-    return b"".join(frames)
+        parts += (_command_head(operation.kind.tag, len(request), len(numbering)), request, numbering)
+    return b"".join(parts)
 
 
-def _nested(tag: int, content: bytes) -> bytes:
-    size = len(content)
-    return bytes((tag, size)) + content if size < 128 else bytes((tag,)) + varint(size) + content
+@lru_cache(maxsize=4096)
+def _command_head(tag: int, request_bytes: int, numbering_bytes: int) -> bytes:
+    """Return the tags and lengths that precede the request of a command in a batch."""
+    head = bytes((tag,)) + varint(request_bytes)
+    return bytes((_COMMANDS_TAG,)) + varint(len(head) + request_bytes + numbering_bytes) + head
 
 
 def session_field(session_id: int) -> bytes:

@@ -19,8 +19,8 @@ machine's thread changes the state, it must acquire this lock again (`go_on`). W
 compared with the response that the client already has. If the result of an applied put differs from the response that
 was sent to the client, the node stops.
 
-`PutForecast` computes the responses. For plain puts, `PutForecast` must predict exactly the results of
-`Application._apply_batch`, but it never changes the state.
+`PutForecast` computes the responses. It uses the same check as the state machine (`will_succeed`), but never changes the
+state.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ import threading
 from collections import deque
 from collections.abc import Container, Reversible, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 from typing import Final
 
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry, EntryKind, NodeId
-from raftkv.state.auth import Caller
 from raftkv.state.machine import AppliedBatch, StateMachine
 from raftkv.state.machine.answers import Answer
-from raftkv.state.machine.application import callers_of
+from raftkv.state.machine.application import will_succeed
 from raftkv.state.machine.origins import Origins
+from raftkv.state.machine.plain_puts import PutResponses, SessionPuts, plain_puts
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.sessions import Session
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
 SHORT_BYTES: Final = 4096
 """Puts in entries up to this size are always answered before they are applied, so the response to a single small put
@@ -52,7 +52,6 @@ ORIGIN_TAG: Final = b"\x08"
 """First byte of every serialized batch of commands that clients have sent."""
 
 _parse_batch = store_pb2.CommandBatch.FromString
-_new_put_response = rpc_pb2.PutResponse
 
 
 class EarlyAcks:
@@ -71,9 +70,9 @@ class EarlyAcks:
         self._unapplied: deque[Entry] = deque()
         """Committed entries that might still wait for the apply thread."""
         self._forecast: PutForecast | None = None
-        self._acked: dict[int, list[int | None]] = {}
-        """Maps the sequence number of a batch of puts to the revisions that clients received before the batch was
-        applied. After the batch is applied, its results are compared with these revisions.
+        self._acked: dict[int, Sequence[Answer]] = {}
+        """Maps the sequence number of a batch of puts to the responses that clients received before the batch was
+        applied. After the batch is applied, its results are compared with these responses.
         """
         self._acked_index = machine.applied_index
         """Index of the last committed entry that was examined for early responses. An early response is sent before the
@@ -135,7 +134,7 @@ class EarlyAcks:
                 self._forecast = self._new_forecast()
             batches = self._forecast.responses(self._unapplied)
             for batch in batches:
-                self._acked[batch.sequence] = _revisions(batch)
+                self._acked[batch.sequence] = batch.answers
             # A later forecast can know fewer leases, and then ends before puts that are already acknowledged.
             self._acked_index = max(self._acked_index, self._forecast.index)
         finally:
@@ -192,8 +191,8 @@ class EarlyAcks:
         """
         for batch in applied:
             acked = self._acked.pop(batch.sequence, None)
-            if acked is not None and acked != _revisions(batch):
-                raise AssertionError(f"batch {batch.sequence} was acknowledged with {acked}, not {_revisions(batch)}")
+            if acked is not None and acked != batch.answers:
+                raise AssertionError(f"batch {batch.sequence} was acknowledged with {acked}, not {batch.answers}")
         if self._acked and self._machine.applied_index >= self._acked_index:
             raise AssertionError(f"batches {sorted(self._acked)} were acknowledged and never applied")
 
@@ -205,19 +204,19 @@ class _SessionForecast:
     """
 
     session: Session
-    settled_below: int
+    settled_below: int = 0
     sequences: set[int] = field(default_factory=set)
 
-    def admit(self, sequence: int, settled_below: int) -> bool:
-        """Whether the write with this sequence number will be applied; False if it repeats an earlier write. The
-        sequence number of an accepted write is recorded, so that a later repetition of this write is recognized.
+    def admit(self, puts: SessionPuts) -> bool:
+        """Whether all of these puts will be applied; False if one of them might repeat an earlier write. The sequence
+        numbers of accepted puts are recorded, so that a later repetition is recognized.
         """
-        self.settled_below = max(self.settled_below, settled_below)
-        if sequence < self.settled_below or sequence in self.sequences:
+        if min(puts.sequences) < self.settled_below or not self.sequences.isdisjoint(puts.sequences):
             return False
-        if not self.session.is_new(sequence, others=len(self.sequences)):
+        if not self.session.are_new(puts.sequences, others=len(self.sequences)):
             return False
-        self.sequences.add(sequence)
+        self.settled_below = max(self.settled_below, puts.settled_below)
+        self.sequences.update(puts.sequences)
         return True
 
 
@@ -269,7 +268,7 @@ class PutForecast:
             is_next = entry.index == self.index + 1
             if is_next and entry.kind is EntryKind.COMMANDS:
                 batch = _parse_batch(entry.data)
-                answers = self._responses_to(batch)
+                answers = self._responses_to(batch, entry.data)
                 if answers is None:
                     self._is_blocked = True
                     break
@@ -281,23 +280,20 @@ class PutForecast:
             self.index = entry.index
         return known
 
-    def _responses_to(self, batch: store_pb2.CommandBatch) -> list[Answer] | None:
+    def _responses_to(self, batch: store_pb2.CommandBatch, data: bytes) -> Sequence[Answer] | None:
         """Predict the responses to the commands of one batch. If the batch was already applied before, the list is
         empty. If the responses cannot be predicted, the result is None.
         """
         if not self._admits(batch):
             return []
-        revision = self._revision
-        answers: list[Answer] = []
-        for command, caller in zip(batch.commands, callers_of(batch), strict=False):
-            if not command.HasField("put") or not self._is_plain_put(command, caller):
-                return None
-            revision += 1
-            response = _new_put_response()
-            response.header.revision = revision
-            answers.append(response)
-        self._revision = revision
-        return answers
+        puts = plain_puts(batch, data)
+        if puts is None or not will_succeed(puts, batch, self._records, self._leases.__contains__):
+            return None
+        if not all(starmap(self._admits_puts, puts.sessions.items())):
+            return None
+        first = self._revision + 1
+        self._revision += len(puts.keys)
+        return PutResponses(range(first, self._revision + 1))
 
     def _admits(self, batch: store_pb2.CommandBatch) -> bool:
         """Whether the state machine will apply this batch, because it does not repeat an earlier one."""
@@ -308,36 +304,16 @@ class PutForecast:
             origins = self._origins[origin] = self._records.origins.copy_of(origin)
         return origins.admit(origin, batch.incarnation, batch.sequence, batch.settled_below)
 
-    def _is_plain_put(self, command: store_pb2.Command, caller: Caller) -> bool:
-        """Whether the command is a put that will certainly succeed and has no options. The put may have a lease."""
-        put = command.put
-        key, lease, users = put.key, put.lease, self._records.users
-        if not 0 < len(key) <= KEY_BYTES_MAX or put.prev_kv or put.ignore_value or put.ignore_lease:
-            return False
-        if lease and (users.is_on or lease not in self._leases):
-            return False
-        if users.is_on and not users.may_put(caller, key):
-            return False
-        if not (session_id := command.session):
-            return True
+    def _admits_puts(self, session_id: int, puts: SessionPuts) -> bool:
+        """Whether the puts of an existing session repeat none of the puts that were predicted before."""
         known = self._sessions.get(session_id)
         if known is None:
             session = self._records.sessions.find(session_id)
-            if session is None:
-                return False
-            known = self._sessions[session_id] = _SessionForecast(session, session.settled_below)
-        if users.is_on and known.session.user != caller.user:
-            return False
-        return known.admit(command.sequence, command.settled_below)
+            assert session is not None, f"puts of the unknown session {session_id}"
+            known = self._sessions[session_id] = _SessionForecast(session)
+        return known.admit(puts)
 
 
 def batch_head(wanted: tuple[NodeId, int]) -> bytes:
     """The bytes with which every serialized batch of the given origin and incarnation begins."""
     return store_pb2.CommandBatch(origin=wanted[0], incarnation=wanted[1]).SerializeToString()
-
-
-def _revisions(batch: AppliedBatch) -> list[int | None]:
-    """The revision of each put in a batch; None for other commands. The revision is sufficient, because the server
-    itself adds the other fields of a put's response.
-    """
-    return [answer.header.revision if isinstance(answer, rpc_pb2.PutResponse) else None for answer in batch.answers]

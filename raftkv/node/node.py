@@ -18,7 +18,7 @@ import asyncio
 import dataclasses
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -171,7 +171,7 @@ class Node:
 
     async def submit(
         self, commands: bytes, count: int, *, caller: Caller, timeout_s: float, operations: int = 0
-    ) -> list[Any]:
+    ) -> Sequence[Any]:
         """Apply commands and return their responses in order. During an election, the call waits for a new leader.
 
         A response is an etcd message, or a `RequestError` object for a command that was refused.
@@ -189,7 +189,7 @@ class Node:
             ResourceExhausted: the queue is full.
         """
         submit = partial(self.submit_then, commands, count, caller=caller, timeout_s=timeout_s, operations=operations)
-        return cast(list[Any], await self._result(submit))
+        return cast(Sequence[Any], await self._result(submit))
 
     async def read(
         self, job: Callable[[StateMachine], T], *, timeout_s: float, weight: int = 1, is_short: bool = False

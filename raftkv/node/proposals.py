@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
@@ -54,7 +54,7 @@ class Submission:
     commands: bytes
     """The commands, serialized as one or more occurrences of field 15 of a `CommandBatch` message."""
     count: int
-    future: asyncio.Future[list[Any]] | Reply
+    future: asyncio.Future[Sequence[Any]] | Reply
     caller: Caller = NOBODY
     operations: int = 0
     """If the command is a txn, the number of its operations; for other commands 0 or 1."""
@@ -184,7 +184,7 @@ class Proposals:
             else:
                 yield batch
 
-    def resolve(self, sequence: int, answers: list[Any] | None) -> bool:
+    def resolve(self, sequence: int, answers: Sequence[Any] | None) -> bool:
         """Send the responses to an applied batch. `answers` is None if the node received the effects of the batch in a
         snapshot, because then the responses are not known.
 

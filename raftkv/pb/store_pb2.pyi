@@ -257,6 +257,38 @@ class CommandBatch(_message.Message):
     commands: _containers.RepeatedCompositeFieldContainer[Command]
     def __init__(self, origin: _Optional[int] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ..., callers: _Optional[_Iterable[_Union[Caller, _Mapping]]] = ..., commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ...) -> None: ...
 
+class CommandColumns(_message.Message):
+    __slots__ = ("commands",)
+    class Puts(_message.Message):
+        __slots__ = ("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        LEASE_FIELD_NUMBER: _ClassVar[int]
+        PREV_KV_FIELD_NUMBER: _ClassVar[int]
+        IGNORE_VALUE_FIELD_NUMBER: _ClassVar[int]
+        IGNORE_LEASE_FIELD_NUMBER: _ClassVar[int]
+        key: _containers.RepeatedScalarFieldContainer[bytes]
+        value: _containers.RepeatedScalarFieldContainer[bytes]
+        lease: _containers.RepeatedScalarFieldContainer[int]
+        prev_kv: _containers.RepeatedScalarFieldContainer[bool]
+        ignore_value: _containers.RepeatedScalarFieldContainer[bool]
+        ignore_lease: _containers.RepeatedScalarFieldContainer[bool]
+        def __init__(self, key: _Optional[_Iterable[bytes]] = ..., value: _Optional[_Iterable[bytes]] = ..., lease: _Optional[_Iterable[int]] = ..., prev_kv: _Optional[_Iterable[bool]] = ..., ignore_value: _Optional[_Iterable[bool]] = ..., ignore_lease: _Optional[_Iterable[bool]] = ...) -> None: ...
+    class Commands(_message.Message):
+        __slots__ = ("put", "session", "sequence", "settled_below")
+        PUT_FIELD_NUMBER: _ClassVar[int]
+        SESSION_FIELD_NUMBER: _ClassVar[int]
+        SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+        SETTLED_BELOW_FIELD_NUMBER: _ClassVar[int]
+        put: CommandColumns.Puts
+        session: _containers.RepeatedScalarFieldContainer[int]
+        sequence: _containers.RepeatedScalarFieldContainer[int]
+        settled_below: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, put: _Optional[_Union[CommandColumns.Puts, _Mapping]] = ..., session: _Optional[_Iterable[int]] = ..., sequence: _Optional[_Iterable[int]] = ..., settled_below: _Optional[_Iterable[int]] = ...) -> None: ...
+    COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    commands: CommandColumns.Commands
+    def __init__(self, commands: _Optional[_Union[CommandColumns.Commands, _Mapping]] = ...) -> None: ...
+
 class OpenSessionRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

@@ -17,7 +17,7 @@ from raftkv.node.proposals import Batch, Proposals
 from raftkv.node.reads import Reads
 from raftkv.node.saves import SaveQueue
 from raftkv.pb import store_pb2
-from raftkv.state.machine import StateMachine, snapshot, state_machine
+from raftkv.state.machine import StateMachine, application, snapshot, state_machine
 from raftkv.state.machine.application import Application
 from raftkv.state.machine.origins import Origins
 from raftkv.state.machine.sessions import Session
@@ -92,7 +92,7 @@ def applied_index_is_committed_apart_from_the_data(plant: Planter) -> None:
         self._commits = getattr(self, "_commits", 0) + 1  # type: ignore[attr-defined]
         if self._commits % 2:  # type: ignore[attr-defined]
             state_machine.records.write_changed(self._store, self._records)
-        self._bytes_in_use = self._store.bytes_in_use(self._store.txn)
+        self._measure_use(self._store.txn)
         self._store.commit()
 
     plant(StateMachine, "_commit", commit)
@@ -112,7 +112,7 @@ def apply_looks_at_the_clock(plant: Planter) -> None:
         return original(self, store, command, *others)
 
     plant(Application, "_apply_command", apply)
-    plant(Application, "_apply_plain_put", lambda self, store, command, *others: 0)
+    plant(application, "plain_puts", nothing)
 
 
 @bug(50, tier=2)
@@ -129,7 +129,7 @@ def early_ack_of_a_repeated_batch(plant: Planter) -> None:
 def early_ack_behind_a_command_with_an_unknown_result(plant: Planter) -> None:
     """The revision is predicted as if that command had used none."""
     original = PutForecast._responses_to
-    plant(PutForecast, "_responses_to", lambda self, batch: original(self, batch) or [])
+    plant(PutForecast, "_responses_to", lambda self, batch, data: original(self, batch, data) or [])
 
 
 @bug(51, tier=2, seed=1)
@@ -145,7 +145,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
 
 @bug(50, tier=2, seed=1)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
-    plant(Session, "is_new", lambda self, sequence, **_options: True)
+    plant(Session, "are_new", lambda self, sequences, **_options: True)
 
 
 @bug(51, tier=2, seed=1)

@@ -41,12 +41,14 @@ from raftkv.net.listeners.rpc import (
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.services import Method, methods
+from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
 from raftkv.server.services.access import ACCESS, Access
 from raftkv.server.services.authentication import Gate
 from raftkv.server.services.call_groups import CallGroups, GroupHandler, Respond, Together
 from raftkv.server.services.context import Context, context_of
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.machine.short_reads import read_each
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 
@@ -59,6 +61,8 @@ HOLD_MARGIN_S = 0.02
 STALLED_S = 30.0
 """If a client reads nothing of a long response for this time, the server closes the connection."""
 
+_HEADER_TAG = b"\x0a"  # The field `header` of every response
+_REVISION_TAG = b"\x18"  # ResponseHeader.revision
 
 Serve = Callable[[Any, Context], Awaitable[Any]]
 """Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
@@ -366,13 +370,19 @@ def header_bytes(node: Node, revision: int) -> bytes:
     The appended header contains the revision again, because not every client merges fields that occur twice: protobufjs,
     which clients for Node.js use, takes the last one.
     """
-    return _header_bytes(node.cluster_id, node.raft.node_id, node.raft.term, revision)
+    before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
+    encoded = varint(revision)
+    return before[len(encoded)] + encoded + after
 
 
 @lru_cache(maxsize=4)
-def _header_bytes(cluster_id: int, member_id: int, term: int, revision: int) -> bytes:
-    header = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id, revision=revision, raft_term=term)
-    return rpc_pb2.RangeResponse(header=header).SerializeToString()
+def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
+    """Return the bytes of a response header before and after the value of its revision. The first result is a list,
+    whose index is the size of the encoded revision.
+    """
+    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + _REVISION_TAG
+    after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
+    return [_HEADER_TAG + varint(len(ids) + size + len(after)) + ids for size in range(VARINT_BYTES_MAX + 1)], after
 
 
 def answered(node: Node, response: Any) -> Any:
@@ -413,6 +423,9 @@ def serialized(node: Node, answers: Sequence[Any]) -> list[Any]:
     """Add the missing fields to the headers of responses from the state machine, and serialize the responses. Errors
     stay as they are.
     """
+    if isinstance(answers, PutResponses):
+        before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
+        return [before[len(revision)] + revision + after for revision in map(rare_varint, answers.revisions)]
     missing = header(node, 0)
 
     def complete(answer: Any) -> Response | RequestError:

@@ -75,6 +75,10 @@ class Limits:
         elif self.alarms() and not _only_reads(command):
             self.check_sound()
 
+    def admits(self, size: int, node: Node) -> bool:
+        """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
+        return size <= self.request_bytes_max and node.bytes_in_use <= self.quota_bytes and not self.alarms()
+
     def check_size(self, size: int) -> None:
         """Raises InvalidArgument if the command is too large."""
         if size > self.request_bytes_max:

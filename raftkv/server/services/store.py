@@ -8,7 +8,7 @@ certain order must wait for each response before it sends the next operation.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -18,15 +18,16 @@ from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.node.proposals import BATCH_COMMANDS_MAX
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.varint import varint
+from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
 from raftkv.server.audit import AuditLog
 from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, header, submit_command
+from raftkv.server.services.dispatch import Serve, header, header_bytes, submit_command
 from raftkv.server.services.limits import Limits, txn_weight
 from raftkv.server.services.long_reads import LongReadLimit, Turn
 from raftkv.server.services.ranges import SHORT_GETS_MAX, RangeReading
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.plain_puts import PutResponses, plain_puts
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import Allowance
 
@@ -43,6 +44,10 @@ JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
 _ANSWERS_TAG: Final = b"\x7a"  # BatchResponse.answers
 _TAGS: Final = {"delete_range": b"\x12", "txn": b"\x1a", "range": b"\x32"}  # Fields of Answer
+_PUT_HEADS: Final = [
+    bytes((*_ANSWERS_TAG, size + 5, 0x0A, size + 3, 0x0A, size + 1, 0x18)) for size in range(VARINT_BYTES_MAX + 1)
+]
+"""The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision."""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
@@ -85,6 +90,8 @@ class StoreService:
             self._asked_at = asyncio.get_running_loop().time()
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         request = _parse(raw)
+        if self._audit is None and self._limits.admits(len(raw), self._node) and plain_puts(request, raw) is not None:
+            return await self._put_all(request, context)
         if not all(command.HasField("range") for command in request.commands):
             await self._limits.catch_up(self._node, timeout_s=context.hold_s)
         answers: list[Any] = [None] * len(request.commands)
@@ -128,6 +135,17 @@ class StoreService:
         if self._sends_away:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
+
+    async def _put_all(self, request: store_pb2.BatchRequest, context: Context) -> list[bytes]:
+        """Process a batch of plain puts, which need no further checks."""
+        count = len(request.commands)
+        try:
+            answers = await self._node.submit(
+                request.SerializeToString(), count, caller=context.caller, timeout_s=context.hold_s
+            )
+        except RequestError as error:
+            answers = [error] * count
+        return _respond(self._node, request, answers)
 
     async def _write(
         self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
@@ -243,10 +261,13 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
     return results
 
 
-def _respond(node: Node, request: store_pb2.BatchRequest, answers: list[Any]) -> list[bytes]:
+def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
     """Return the response to a batch. All operations of the batch share one header, and only the revision is repeated
     for each operation. Large responses are appended without a copy, because protobuf merges concatenated messages.
     """
+    if isinstance(answers, PutResponses):
+        revisions = map(rare_varint, answers.revisions)
+        return [header_bytes(node, 0), b"".join([_PUT_HEADS[len(revision)] + revision for revision in revisions])]
     pieces: list[bytes] = []
     response = store_pb2.BatchResponse(header=header(node, 0))
     for command, answer in zip(request.commands, answers, strict=True):

@@ -29,7 +29,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     export         a sealed file for a client          alarms       alarms of members
     restoring      a new cluster from a saved snapshot
     pacing         schedules the removal of compacted records
-    short_reads    reads of single keys
+    short_reads    reads of single keys                plain_puts   batches that contain only puts
     settings       settings that all members share     successors   new IDs of members that have lost their data
 
 Limits: the state contains a small record for every member that ever existed (`origins`). A snapshot always contains the

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from raftkv.errors import CorruptionError, RequestError
 from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
@@ -47,7 +49,7 @@ class AppliedBatch:
     """
 
     sequence: int
-    answers: list[Answer]
+    answers: Sequence[Answer]
     physical_revision: int = 0
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import repeat
+from itertools import islice, repeat
 
 from google.protobuf.message import DecodeError
 
@@ -19,16 +19,15 @@ from raftkv.state.auth.judging import check_command
 from raftkv.state.machine import alarms, settings
 from raftkv.state.machine.answers import Answer, AppliedBatch, apply_command
 from raftkv.state.machine.members import MemberTable, after_change, published, updated, with_roles
+from raftkv.state.machine.plain_puts import PlainPuts, PutResponses, plain_puts
 from raftkv.state.machine.records import Records, check_version, write_members, write_version
-from raftkv.state.machine.sessions import SESSION_TTL_MS, check_of_put
+from raftkv.state.machine.sessions import SESSION_TTL_MS
 from raftkv.state.machine.users import change_users, lease_is_in, sign_in
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowances
 from raftkv.version import LONG_KEYS, SELF_REPAIR
 
-_new_put_response = rpc_pb2.PutResponse
 _parse_batch = store_pb2.CommandBatch.FromString
 OPERATIONS_PER_STEP = 500
 """A long txn is interrupted after this number of operations, which take about 10 ms, so that short reads can run."""
@@ -81,19 +80,16 @@ class Application:
         store, operations = self._store, batch.commands
         self._note_change(len(operations))
         is_wanted = wanted == (origin, incarnation)
-        allowances: Allowances | None = None
+        puts = plain_puts(batch, entry.data)
+        if puts is not None and will_succeed(puts, batch, self.records, store.leases.exists):
+            revisions = store.put_each(list(zip(puts.keys, puts.values, puts.leases, strict=True)))
+            if puts.sessions:
+                self.records.sessions.keep_puts(puts, revisions, store.leases.clock_ms)
+            return AppliedBatch(sequence, PutResponses(revisions)) if is_wanted else None
+        allowances = Allowances.of(self.records.version)
         answers: list[Answer] = []
         physical_revision = operations_done = 0
-        for command, caller in zip(operations, callers_of(batch), strict=False):
-            if command.HasField("put") and (revision := self._apply_plain_put(store, command, caller)):
-                if is_wanted:
-                    response = _new_put_response()
-                    # Setting only this field is faster than creating a whole header message.
-                    response.header.revision = revision
-                    answers.append(response)
-                continue
-            if allowances is None:
-                allowances = Allowances.of(self.records.version)
+        for command, caller in zip(operations, _callers_of(batch), strict=False):
             answer = yield from self._apply_command(store, command, caller, is_wanted, entry.term, allowances)
             operations_done += len(command.txn.success) + len(command.txn.failure)
             if operations_done >= OPERATIONS_PER_STEP:
@@ -104,39 +100,6 @@ class Application:
                 if isinstance(answer, rpc_pb2.CompactionResponse) and command.compaction.physical:
                     physical_revision = max(physical_revision, command.compaction.revision)
         return AppliedBatch(sequence, answers, physical_revision) if is_wanted else None
-
-    def _apply_plain_put(self, store: Store, command: store_pb2.Command, caller: Caller) -> int:
-        """Apply a put that has no options, except possibly a lease. Returns the revision of the put, or 0 if this
-        method cannot apply the put, so that `_apply_command` must do it.
-
-        Nearly all commands are plain puts without options. For a plain put, this method has the same effect as
-        `_apply_command`, but is faster.
-        """
-        put = command.put
-        key, lease, session_id = put.key, put.lease, command.session
-        if not 0 < len(key) <= KEY_BYTES_MAX or put.prev_kv or put.ignore_value or put.ignore_lease:
-            return 0
-        users = self.records.users
-        if users.is_on and (lease or not users.may_put(caller, key)):
-            return 0
-        if lease and not store.leases.exists(lease):
-            return 0
-        value = put.value
-        if not session_id:
-            store.put(key, value, lease)
-            return store.end_write()
-        sessions, sequence = self.records.sessions, command.sequence
-        session = sessions.used(session_id, store.leases.clock_ms)
-        if session is None or (users.is_on and session.user != caller.user):
-            return 0
-        if (below := command.settled_below) > session.settled_below:
-            sessions.settle(session, below)
-        if not session.is_new(sequence):
-            return 0
-        store.put(key, value, lease)
-        revision = store.end_write()
-        session.answers[sequence] = (check_of_put(key, value), revision)
-        return revision
 
     def _refusal(self, store: Store, command: store_pb2.Command, caller: Caller) -> RequestError | None:
         """Return an error if the caller has no permission to execute the command, else None."""
@@ -221,7 +184,7 @@ class Application:
             return SessionExpired(SESSION_EXPIRED)
         if (below := command.settled_below) != 0:
             sessions.settle(session, below)
-        if not session.is_new(command.sequence):
+        if not session.are_new([command.sequence]):
             return session.answer_again(command)
         if (refusal := self._refusal(store, command, caller)) is not None:
             return refusal
@@ -308,7 +271,33 @@ class Application:
         write_members(self._store, table)
 
 
-def callers_of(batch: store_pb2.CommandBatch) -> Iterable[Caller]:
+def will_succeed(
+    puts: PlainPuts, batch: store_pb2.CommandBatch, records: Records, has_lease: Callable[[int], bool]
+) -> bool:
+    """Return whether each plain put of a batch certainly gets a new revision. The state is not changed.
+
+    If the result is False, the puts must be applied one by one, because some might be repeated or refused.
+    """
+    for session_id, numbered in puts.sessions.items():
+        session = records.sessions.find(session_id)
+        if session is None or not session.are_new(numbered.sequences):
+            return False
+    if not records.users.is_on:
+        return all(map(has_lease, filter(None, puts.leases)))
+    # A put with a lease also needs the permission for all other keys of this lease.
+    return not any(puts.leases) and _are_permitted(puts, list(islice(_callers_of(batch), len(puts.keys))), records)
+
+
+def _are_permitted(puts: PlainPuts, callers: list[Caller], records: Records) -> bool:
+    """Return whether the caller of each put may write its key, and owns its session."""
+    for session_id, numbered in puts.sessions.items():
+        session = records.sessions.find(session_id)
+        if session is None or any(callers[position].user != session.user for position in numbered.positions):
+            return False
+    return all(map(records.users.may_put, callers, puts.keys))
+
+
+def _callers_of(batch: store_pb2.CommandBatch) -> Iterable[Caller]:
     """Return an iterator over the users who sent the commands of a batch. After the callers of all commands, the
     iterator does not end, but yields `NOBODY` again and again.
     """

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import heappop, heappush, heapreplace
 from itertools import takewhile
@@ -37,6 +37,7 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.state.machine.answers import Answer
+from raftkv.state.machine.plain_puts import PlainPuts
 from raftkv.state.mvcc.responses import LargeResponse
 
 SESSION_TTL_MS = 10 * 60 * 1000
@@ -98,16 +99,17 @@ class Session:
             if isinstance(answer, bytes):
                 self.answer_bytes -= len(answer)
 
-    def is_new(self, sequence: int, *, others: int = 0) -> bool:
-        """Return whether the write with this sequence number was not applied yet, so that it must be applied now. If
-        the write was already applied, call `answer_again` for the stored result.
+    def are_new(self, sequences: Sequence[int], *, others: int = 0) -> bool:
+        """Return whether all writes with these sequence numbers must be applied now, because none was applied before,
+        and the session has room for their results. For a write that is not new, call `answer_again`.
 
         The session must also have room for the results of `others` further puts that are already in progress.
         """
         return (
-            sequence >= self.settled_below
-            and sequence not in self.answers
-            and len(self.answers) + others < ANSWERS_MAX
+            min(sequences) >= self.settled_below
+            and len(set(sequences)) == len(sequences)
+            and self.answers.keys().isdisjoint(sequences)
+            and len(self.answers) + others + len(sequences) <= ANSWERS_MAX
             and self.answer_bytes < ANSWER_BYTES_MAX
         )
 
@@ -263,6 +265,16 @@ class Sessions:
         session.keep(command, answer, room=room)
         self._answer_bytes += session.answer_bytes
 
+    def keep_puts(self, puts: PlainPuts, revisions: range, now_ms: int) -> None:
+        """Store the revisions of plain puts in their sessions, which must exist."""
+        checks = map(zlib.crc32, puts.values, map(zlib.crc32, puts.keys))  # The same as `_check_of`.
+        answers = list(zip(checks, revisions, strict=True))
+        for session_id, numbered in puts.sessions.items():
+            session = self.used(session_id, now_ms)
+            assert session is not None, f"puts of the unknown session {session_id}"
+            session.answers.update(zip(numbered.sequences, map(answers.__getitem__, numbered.positions), strict=True))
+            self.settle(session, numbered.settled_below)
+
     def expire(self, now_ms: int) -> None:
         """Mark all sessions as expired whose last use was at least `SESSION_TTL_MS` ago."""
         self._expired_at_ms = now_ms - SESSION_TTL_MS
@@ -344,17 +356,12 @@ class Sessions:
         return [(session_id, self._sessions.get(session_id)) for session_id in changed]
 
 
-def check_of_put(key: bytes, value: bytes) -> int:
-    """Return the checksum of a put, given its key and value: the same result as `_check_of`."""
-    return zlib.crc32(value, zlib.crc32(key))
-
-
 def _check_of(command: store_pb2.Command) -> int:
     """Return a checksum of a command. If two clients use the same session, different commands can have the same
     sequence number, and the checksum distinguishes them.
     """
     if command.HasField("put"):
-        return check_of_put(command.put.key, command.put.value)
+        return zlib.crc32(command.put.value, zlib.crc32(command.put.key))
     plain = store_pb2.Command()
     plain.CopyFrom(command)
     plain.ClearField("settled_below")

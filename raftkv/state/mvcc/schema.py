@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Callable, Sequence
-from functools import lru_cache
+from collections.abc import Sequence
 from pathlib import Path
 
 from raftkv.errors import CorruptionError
-from raftkv.pb import mvcc_pb2
-from raftkv.pb.varint import varint
+from raftkv.pb.varint import rare_varint, varint
 
 KEY_BYTES_MAX = 511
 """Maximum size of a key in LMDB (file format 0.9). `long_keys` handles longer keys."""
@@ -63,46 +61,24 @@ entry was moved to another database.
 SET_HASH_MASK = 2**64 - 1
 _SEAL = struct.Struct(">I")
 
-_new_key_value = mvcc_pb2.KeyValue
-_KEY_TAG, _CREATE_REVISION_TAG, _MOD_REVISION_TAG, _VERSION_TAG, _VALUE_TAG, _LEASE_TAG = (
-    b"\x0a",
-    b"\x10",
-    b"\x18",
-    b"\x20",
-    b"\x2a",
-    b"\x30",
-)
-_varint = lru_cache(maxsize=1024)(varint)
+_KEY_TAG, _MOD_REVISION_TAG, _VALUE_TAG, _LEASE_TAG = b"\x0a", b"\x18", b"\x2a", b"\x30"
+_KEY_AND_COUNTERS = b"\x0a%b%b\x10%b\x18%b\x20%b"
+"""The fields `key`, `create_revision`, `mod_revision` and `version` of a KeyValue."""
 
 
 def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
-    """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated."""
-    message = _new_key_value(
-        key=key, create_revision=create, mod_revision=mod, version=version, value=value, lease=lease
-    )
-    encoded: bytes = message.SerializeToString()
-    return encoded
+    """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated.
 
-
-def value_encoder(mod: int) -> Callable[[bytes, int, int, bytes, int], bytes]:
-    """Return a function that does the same as `encode_key_value` for changes with this mod revision, but is faster."""
-    middle = _MOD_REVISION_TAG + varint(mod) + _VERSION_TAG
-
-    def encode(key: bytes, create: int, version: int, value: bytes, lease: int) -> bytes:
-        encoded = (
-            _KEY_TAG + _varint(len(key)) + key + _CREATE_REVISION_TAG + _varint(create) + middle + _varint(version)
-        )
-        if value:
-            encoded += _VALUE_TAG + _varint(len(value)) + value
-        return encoded + _LEASE_TAG + _varint(lease % 2**64) if lease else encoded
-
-    return encode
+    The result is the same as protobuf's, which takes twice as long.
+    """
+    encoded = _KEY_AND_COUNTERS % (varint(len(key)), key, rare_varint(create), rare_varint(mod), varint(version))
+    if value:
+        encoded += _VALUE_TAG + varint(len(value)) + value
+    return encoded + _LEASE_TAG + varint(lease % 2**64) if lease else encoded
 
 
 def encode_tombstones(keys: Sequence[bytes], mod: int) -> list[bytes]:
-    """Encode the tombstones of many keys that are deleted at revision `mod`. Encoding many tombstones together takes a
-    tenth of the time of calling `encode_key_value` for each key.
-    """
+    """Encode the tombstones of keys that are deleted at revision `mod`. A tombstone is a KeyValue with these two fields."""
     heads = {size: _KEY_TAG + varint(size) for size in set(map(len, keys))}
     end = _MOD_REVISION_TAG + varint(mod)
     return [heads[len(key)] + key + end for key in keys]

@@ -9,6 +9,7 @@ from bisect import bisect_left
 from collections.abc import Container, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import repeat
 from operator import itemgetter
 from pathlib import Path
 from typing import Protocol
@@ -40,7 +41,6 @@ from raftkv.state.mvcc.schema import (
     encode_tombstones,
     seal,
     unseal,
-    value_encoder,
 )
 from raftkv.state.mvcc.steps import T
 
@@ -49,6 +49,8 @@ DELETIONS_AT_A_TIME = 1000
 DEFERRED_KEYS_MIN = 2_000
 """If a deletion has at least this many keys, it takes effect at once, but its tombstones are written later, in slices.
 """
+VERSIONS_PER_PAGE_MIN = 36
+"""A key with more than this number of versions has index pages of its own, which LMDB's statistics do not count."""
 
 _key_of = itemgetter(0)
 _pack_revision = REVISION.pack
@@ -381,44 +383,57 @@ class Store:
         self.operation_counts.puts += 1
 
     def put_all(self, puts: Sequence[Put]) -> None:
-        """Store several values at once, which takes only two thirds of the time of calling `put` for each value."""
+        """Store several values in the current write, which takes two thirds of the time of calling `put` for each."""
         if len(puts) == 1 or len(max(map(_key_of, puts), key=len)) > KEY_BYTES_MAX:
             for key, value, lease in puts:
                 self.put(key, value, lease)
             return
+        self._put_at(puts, zip(repeat(self.revision + 1), range(self._changes, self._changes + len(puts))))
+        self._changes += len(puts)
+
+    def put_each(self, puts: Sequence[Put]) -> range:
+        """Store each value in a write of its own, and return the revisions. No key may be longer than KEY_BYTES_MAX."""
+        assert self._changes == 0, f"new writes within a write, after {self._changes} changes"
+        revisions = range(self.revision + 1, self.revision + 1 + len(puts))
+        self._put_at(puts, zip(revisions, repeat(0)))
+        self.revision += len(puts)
+        self.records_written += len(puts)
+        self.dirty = True
+        return revisions
+
+    def _put_at(self, puts: Sequence[Put], revisions: Iterable[tuple[int, int]]) -> None:
+        """Store values whose keys fit into LMDB. `revisions` contains the revision of each put, as (main, sub)."""
         if self._txn is None:
             self.begin()
         if self.deferred_deletions:
             self._write_deferred_of(map(_key_of, puts))
-        main = self.revision + 1
-        encode = value_encoder(main)
         index, salt = self._index, self._index.salt
+        seek, last_version, found_version, put_version = index.seek, index.last_version, index.found_version, index.put
         blocks, creation_orders = self.blocks or None, self.creation_orders or None
         values: list[tuple[bytes, bytes]] = []
         hashes = 0
-        for sub, (key, value, lease) in enumerate(puts, start=self._changes):
-            create, version, former = main, 0, 0
-            if index.seek(key):
-                index.last_version()
-                _, _, create, version, former, _ = _unpack_version(index.found_version())
+        for (key, value, lease), (main, sub) in zip(puts, revisions, strict=True):
+            version = former = 0
+            if seek(key):
+                last_version()
+                _, _, create, version, former, _ = _unpack_version(found_version())
             version += 1
             if version == 1:
                 create = main
             if former != lease:
                 self._move_to_lease(key, former, lease)
-            stored = encode(key, create, version, value, lease)
+            stored = encode_key_value(key, create, main, version, value, lease)
             packed = _pack_version(main, sub, create, version, lease, crc32(stored))
             values.append((packed[:REVISION_BYTES], stored))
-            index.put(key, packed)
+            put_version(key, packed)
             hashes += crc32(key + packed, salt)
             if blocks is not None:
                 blocks.change(key, int(version == 1), main)
             if creation_orders is not None and version == 1:
                 creation_orders.change(key, main)
         _, added = self.revisions_cursor.putmulti(values, append=True)
-        assert added == len(puts), f"some revisions from {main}.{self._changes} on are stored already, or a later one"
+        assert added == len(puts), f"revision {REVISION.unpack(values[0][0])} or a later one is stored already"
         self._set_hash += hashes
-        self._changes += len(puts)
         self.operation_counts.puts += len(puts)
 
     def delete_all(self, keys: Sequence[bytes], leased: Iterator[tuple[bytes, int]]) -> None:
@@ -447,7 +462,7 @@ class Store:
             self.begin()
         main = self.revision + 1
         sub = self._changes
-        stored = encode_key_value(key, 0, main, 0, b"", 0)
+        (stored,) = encode_tombstones([key], main)
         is_new = self._put_value(_pack_revision(main, sub), stored, append=True)
         assert is_new, f"revision {main}.{sub} is stored already, or a later one"
         packed = _pack_version(main, sub, 0, 0, 0, crc32(stored))
@@ -795,3 +810,9 @@ class Store:
             stat = txn.stat(database)
             pages += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return pages * environment.page_bytes
+
+    def index_pages(self, txn: lmdb.Transaction[bytes]) -> int:
+        """Estimated number of pages that operations change in random order: all except those of the values."""
+        environment = self.environment
+        stats = [txn.stat(database) for database in environment.databases if database is not environment.revisions]
+        return sum(max(1, stat["leaf_pages"], stat["entries"] // VERSIONS_PER_PAGE_MIN) for stat in stats)
