@@ -159,8 +159,12 @@ class StateMachine:
             self._store.enable_long_keys()
         self._durable_index = found.applied.index
         with self._store.environment.reader() as reader:
-            self._bytes_in_use = self._store.bytes_in_use(reader.txn)
+            self._measure_use(reader.txn)
         self._measure_room()
+
+    def _measure_use(self, txn: lmdb.Transaction[bytes]) -> None:
+        self._bytes_in_use = self._store.bytes_in_use(txn)
+        self._unflushed.index_pages = self._store.index_pages(txn)
 
     def _measure_room(self) -> None:
         environment = self._store.environment
@@ -556,7 +560,7 @@ class StateMachine:
 
     def _commit(self) -> None:
         records.write_changed(self._store, self._records)
-        self._bytes_in_use = self._store.bytes_in_use(self._store.txn)
+        self._measure_use(self._store.txn)
         with self.while_committing():
             self._store.commit()
 

@@ -27,6 +27,8 @@ class Unflushed:
     def __init__(self, limits: StoreLimits, clock: Callable[[], float]) -> None:
         self._limits = limits
         self._clock = clock
+        self.index_pages = 0
+        """Size of the index at the last commit (`Store.index_pages`)."""
         self.clear()
 
     def clear(self) -> None:
@@ -66,8 +68,10 @@ class Unflushed:
         """Return whether the next commit is due, judging by the size of the changes and the time since the last one."""
         if self._since is None:
             return False
+        limits = self._limits
         return (
-            max(self._operations, self._removals) >= self._limits.commit_operations
-            or self._bytes >= self._limits.commit_bytes
-            or self._clock() - self._since >= self._limits.commit_interval_s
+            (self._operations >= limits.commit_operations and self.index_pages > limits.small_index_pages)
+            or self._removals >= limits.commit_operations
+            or self._bytes >= limits.commit_bytes
+            or self._clock() - self._since >= limits.commit_interval_s
         )

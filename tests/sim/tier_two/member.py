@@ -139,6 +139,7 @@ class Member:
                 map_bytes=MAP_BYTES,
                 commit_interval_s=sick.commit_interval_s,
                 commit_operations=sick.commit_operations,
+                small_index_pages=0,
                 compact_records=sick.compact_records,
             ),
             clock=self.loop.time,

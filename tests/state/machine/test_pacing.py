@@ -93,7 +93,7 @@ def test_a_compaction_finishes_under_a_load_of_reads(tmp_path: Path) -> None:
 
 
 def test_removed_revisions_count_separately_towards_the_next_commit(tmp_path: Path) -> None:
-    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000)
+    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000, small_index_pages=0)
     write(machine, 999)
     compact_now(machine)
     machine.commit()
