@@ -18,7 +18,7 @@ log.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -56,10 +56,28 @@ def encode_entry_parts(entry: Entry) -> tuple[bytes, bytes]:
 
     The fields of a protobuf message can come in any order, so the payload can be the last field.
     """
-    return _entry_to_pb(entry, data=b"").SerializeToString() + _DATA_TAG + varint(len(entry.data)), entry.data
+    head = _ENTRY_LAYOUT % (varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(entry.data)))
+    if entry.membership is not None:
+        head = peer_pb2.Entry(membership=_membership_to_pb(entry.membership)).SerializeToString() + head
+    return head, entry.data
 
 
-_DATA_TAG: Final = bytes([peer_pb2.Entry.DATA_FIELD_NUMBER << 3 | 2])
+def _tag(message: Any, name: str) -> bytes:
+    """Return the bytes that precede a field of a protobuf message."""
+    field = message.DESCRIPTOR.fields_by_name[name]
+    has_length = field.type in (field.TYPE_BYTES, field.TYPE_MESSAGE)
+    return varint(field.number << 3 | (2 if has_length else 0))
+
+
+def _layout(message: Any, *names: str) -> bytes:
+    """Return a template for the operator `%`, which takes one varint for each of these fields: its number or its length.
+
+    Filling in a template takes a third of the time of creating and serializing a protobuf message.
+    """
+    return b"".join(_tag(message, name).replace(b"%", b"%%") + b"%b" for name in names)
+
+
+_ENTRY_LAYOUT: Final = _layout(peer_pb2.Entry, "index", "term", "kind", "data")
 
 
 def decode_entry(data: bytes) -> Entry:
@@ -142,12 +160,6 @@ def _entry_kind(number: int) -> EntryKind:
     return kind
 
 
-def _entry_to_pb(entry: Entry, data: bytes) -> peer_pb2.Entry:
-    membership = None if entry.membership is None else _membership_to_pb(entry.membership)
-    kind: Any = entry.kind
-    return peer_pb2.Entry(index=entry.index, term=entry.term, kind=kind, data=data, membership=membership)
-
-
 def _entry_from_pb(pb: peer_pb2.Entry) -> Entry:
     index, term, number, data = _entry_values(pb)
     kind = _entry_kind(number)
@@ -190,12 +202,12 @@ class FrameEncoder:
         """
         content = _KINDS_BY_CLASS[type(message)].content(message)
         if content != self._content:
-            self._content, self._encoded = content, _content_to_pb(content).SerializeToString()
-        encoded = _encoded_address(message.sender, message.receiver) + self._encoded
-        return _MESSAGE_TAG + varint(len(encoded)) + encoded
+            self._content, self._encoded = content, _encode_content(*content)
+        address = _encoded_address(message.sender, message.receiver)
+        return b"".join((_MESSAGE_TAG, varint(len(address) + len(self._encoded)), address, self._encoded))
 
 
-_MESSAGE_TAG: Final = bytes([peer_pb2.Frame.MESSAGES_FIELD_NUMBER << 3 | 2])
+_MESSAGE_TAG: Final = _tag(peer_pb2.Frame, "messages")
 
 
 @lru_cache(maxsize=64)
@@ -205,20 +217,17 @@ def _encoded_address(sender: NodeId, receiver: NodeId) -> bytes:
 
 def encode_message(message: m.Message) -> peer_pb2.Message:
     """Convert a message of the Raft core to protobuf."""
-    pb = _content_to_pb(_KINDS_BY_CLASS[type(message)].content(message))
-    pb.sender, pb.receiver = message.sender, message.receiver
-    return pb
+    return peer_pb2.Frame.FromString(FrameEncoder().encode(message)).messages[0]
 
 
-def _content_to_pb(content: tuple[Any, ...]) -> peer_pb2.Message:
-    """Convert a message to protobuf, given the result of `_MessageKind.content`."""
-    cls, term, *values = content
+def _encode_content(cls: type[m.Message], term: int, *values: Any) -> bytes:
+    """Encode a message without its sender and receiver, given the result of `_MessageKind.content`."""
     kind = _KINDS_BY_CLASS[cls]
-    part = kind.part
-    if part is not None:
-        values[-1] = part.to_pb(values[-1])
-    body: Any = dict(zip(kind.fields_and_part, values, strict=True))
-    return peer_pb2.Message(term=term, **{kind.name: body})
+    body = [kind.body_layout % tuple(map(varint, values[: len(kind.fields)]))]
+    if kind.part is not None:
+        for head, payload in kind.part.encode(values[-1]):
+            body += (kind.part_tag, varint(len(head) + len(payload)), head, payload)
+    return b"".join((kind.layout % (varint(term), varint(sum(map(len, body)))), *body))
 
 
 def decode_message(pb: peer_pb2.Message) -> m.Message:
@@ -248,11 +257,9 @@ def _message_from_pb(pb: peer_pb2.Message) -> m.Message:
     values = kind.values(body)
     if values and max(values) > COUNTER_MAX:
         _check_counters(kind.fields, values)
-    fields = dict(zip(kind.fields, values, strict=True))
-    part = kind.part
-    if part is not None:
-        fields[part.name] = part.from_pb(getattr(body, part.name))
-    message: m.Message = kind.cls(sender=sender, receiver=receiver, term=term, **fields)
+    if (part := kind.part) is not None:
+        values = (*values, part.from_pb(getattr(body, part.name)))
+    message: m.Message = kind.cls(sender, receiver, term, *values)
     if kind.check is not None:
         kind.check(message)
     return message
@@ -262,10 +269,11 @@ def _proposal_from_pb(pb: peer_pb2.Proposal) -> Proposal:
     return Proposal(data=pb.data, kind=_entry_kind(pb.kind))
 
 
-def _proposal_to_pb(proposal: Proposal) -> peer_pb2.Proposal:
-    kind: Any = proposal.kind
-    return peer_pb2.Proposal(kind=kind, data=proposal.data)
+def _encode_proposal_parts(proposal: Proposal) -> tuple[bytes, bytes]:
+    return _PROPOSAL_LAYOUT % (varint(proposal.kind), varint(len(proposal.data))), proposal.data
 
+
+_PROPOSAL_LAYOUT: Final = _layout(peer_pb2.Proposal, "kind", "data")
 
 # Checks ---------------------------------------------------------------------------------------------------------------
 
@@ -342,53 +350,53 @@ _COUNTERS: Final = frozenset(
 
 
 class _Part(NamedTuple):
-    """A field that must be converted: the entries, proposals or snapshot of a message."""
+    """A field that must be converted: the entries, proposals or snapshot of a message.
+
+    `encode` returns two byte strings for each occurrence of the field, which together are a protobuf message.
+    """
 
     name: str
-    to_pb: Callable[[Any], Any]
+    encode: Callable[[Any], Iterable[tuple[bytes, bytes]]]
     from_pb: Callable[[Any], Any]
 
 
-_ENTRIES: Final = _Part(
-    "entries",
-    lambda entries: [_entry_to_pb(entry, entry.data) for entry in entries],
-    lambda pbs: tuple(map(_entry_from_pb, pbs)),
-)
+_ENTRIES: Final = _Part("entries", partial(map, encode_entry_parts), lambda pbs: tuple(map(_entry_from_pb, pbs)))
 _PROPOSALS: Final = _Part(
-    "proposals",
-    lambda proposals: list(map(_proposal_to_pb, proposals)),
-    lambda pbs: tuple(map(_proposal_from_pb, pbs)),
+    "proposals", partial(map, _encode_proposal_parts), lambda pbs: tuple(map(_proposal_from_pb, pbs))
 )
-_SNAPSHOT: Final = _Part("snapshot", _snapshot_meta_to_pb, _snapshot_meta_from_pb)
+_SNAPSHOT: Final = _Part("snapshot", lambda meta: [(encode_snapshot_meta(meta), b"")], _snapshot_meta_from_pb)
 
 
 class _MessageKind:
     """Describes one kind of message.
 
     Args:
-        cls: its class.
+        cls: its class. After sender, receiver and term, the class has the same fields as the protobuf body.
         name: the name of its protobuf body.
-        fields: the names of the fields that the class and the body have in common, and that need no conversion.
-        part: the field that needs a conversion, if there is one.
+        part: the last field, if it needs a conversion.
         check: checks the values of a received message.
 
     Attributes:
+        fields: the names of the fields that are numbers or booleans.
+        layout, body_layout: templates for the term and the length of the body, and for `fields` (`_layout`).
         content: returns the class, the term, and the values of `fields` and `part` of a message.
         envelope_and_body: returns the sender, the receiver, the term and the body of a protobuf message.
         values: returns the values of `fields` of a protobuf body.
     """
 
-    def __init__(
-        self, cls: type[Any], name: str, *fields: str, part: _Part | None = None, check: _Check | None = None
-    ) -> None:
+    def __init__(self, cls: type[Any], name: str, *, part: _Part | None = None, check: _Check | None = None) -> None:
+        fields_and_part = cls.__match_args__[3:]
+        body = getattr(peer_pb2, cls.__name__)
         self.cls = cls
         self.name = name
-        self.fields = fields
-        self.fields_and_part = fields if part is None else (*fields, part.name)
+        self.fields = fields = fields_and_part if part is None else fields_and_part[:-1]
+        self.layout = _layout(peer_pb2.Message, "term", name)
+        self.body_layout = _layout(body, *fields)
+        self.part_tag = b"" if part is None else _tag(body, part.name)
         self.part = part
         self.check = check
         self.may_have_term_0 = cls in _TERM_0_ALLOWED
-        self.content: Callable[[Any], tuple[Any, ...]] = attrgetter("__class__", "term", *self.fields_and_part)
+        self.content: Callable[[Any], tuple[Any, ...]] = attrgetter("__class__", "term", *fields_and_part)
         self.envelope_and_body: Callable[[Any], tuple[Any, ...]] = attrgetter("sender", "receiver", "term", name)
         # With a single name, `attrgetter` would not return a tuple.
         self.values: Callable[[Any], Sequence[Any]] = (
@@ -403,34 +411,22 @@ _TERM_0_ALLOWED: Final = frozenset(
     | {m.TransferLeadership, m.ProposeRequest, m.ProposeRejected, m.ReadIndexRequest, m.ReadIndexResponse}
 )
 _KINDS: Final = (
-    _MessageKind(m.PreVoteRequest, "pre_vote_request", "last_index", "last_term", check=_check_candidate),
-    _MessageKind(m.PreVoteResponse, "pre_vote_response", "granted", "has_leader"),
-    _MessageKind(
-        m.VoteRequest, "vote_request", "last_index", "last_term", "leadership_transfer", check=_check_candidate
-    ),
-    _MessageKind(m.VoteResponse, "vote_response", "granted"),
-    _MessageKind(
-        m.AppendRequest,
-        "append_request",
-        *("prev_index", "prev_term", "commit_index", "is_notice"),
-        part=_ENTRIES,
-        check=_check_append,
-    ),
-    _MessageKind(
-        m.AppendResponse,
-        "append_response",
-        *("prev_index", "accepted", "match_index", "conflict_index", "conflict_term"),
-    ),
-    _MessageKind(m.HeartbeatRequest, "heartbeat_request", "commit_index", "read_round", "receiver_is_silent"),
-    _MessageKind(m.HeartbeatResponse, "heartbeat_response", "read_round", "severity"),
+    _MessageKind(m.PreVoteRequest, "pre_vote_request", check=_check_candidate),
+    _MessageKind(m.PreVoteResponse, "pre_vote_response"),
+    _MessageKind(m.VoteRequest, "vote_request", check=_check_candidate),
+    _MessageKind(m.VoteResponse, "vote_response"),
+    _MessageKind(m.AppendRequest, "append_request", part=_ENTRIES, check=_check_append),
+    _MessageKind(m.AppendResponse, "append_response"),
+    _MessageKind(m.HeartbeatRequest, "heartbeat_request"),
+    _MessageKind(m.HeartbeatResponse, "heartbeat_response"),
     _MessageKind(m.InstallSnapshot, "install_snapshot", part=_SNAPSHOT, check=_check_install),
     _MessageKind(m.TimeoutNow, "timeout_now"),
     _MessageKind(m.Resigned, "resigned"),
-    _MessageKind(m.TransferLeadership, "transfer_leadership", "target"),
+    _MessageKind(m.TransferLeadership, "transfer_leadership"),
     _MessageKind(m.ProposeRequest, "propose_request", part=_PROPOSALS, check=_check_proposals),
     _MessageKind(m.ProposeRejected, "propose_rejected"),
-    _MessageKind(m.ReadIndexRequest, "read_index_request", "context"),
-    _MessageKind(m.ReadIndexResponse, "read_index_response", "context", "index", "rejected"),
+    _MessageKind(m.ReadIndexRequest, "read_index_request"),
+    _MessageKind(m.ReadIndexResponse, "read_index_response"),
 )
 _KINDS_BY_CLASS: Final = {kind.cls: kind for kind in _KINDS}
 _KINDS_BY_NAME: Final = {kind.name: kind for kind in _KINDS}

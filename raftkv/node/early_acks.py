@@ -32,6 +32,7 @@ from dataclasses import dataclass, field
 from itertools import starmap
 from typing import Final
 
+from raftkv.node.proposals import batch_head
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.state.machine import AppliedBatch, StateMachine
@@ -312,8 +313,3 @@ class PutForecast:
             assert session is not None, f"puts of the unknown session {session_id}"
             known = self._sessions[session_id] = _SessionForecast(session)
         return known.admit(puts)
-
-
-def batch_head(wanted: tuple[NodeId, int]) -> bytes:
-    """The bytes with which every serialized batch of the given origin and incarnation begins."""
-    return store_pb2.CommandBatch(origin=wanted[0], incarnation=wanted[1]).SerializeToString()

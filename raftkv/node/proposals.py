@@ -23,6 +23,7 @@ from typing import Any
 from raftkv.errors import LEADER_CHANGED, TOO_MANY_REQUESTS, Outcome, ResourceExhausted, Unavailable
 from raftkv.node.reply import Reply
 from raftkv.pb import store_pb2
+from raftkv.pb.varint import rare_varint
 from raftkv.raft.types import NodeId, Proposal
 from raftkv.state.auth import NOBODY, Caller
 
@@ -45,6 +46,8 @@ QUEUE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum size of the queue of commands. A request that does not fit into the queue fails with ResourceExhausted, unless
 the queue is empty.
 """
+_NUMBERS = b"\x18%b\x20%b"
+"""The fields `sequence` and `settled_below` of a `CommandBatch`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -82,6 +85,7 @@ class Proposals:
     def __init__(self, origin: NodeId, incarnation: int) -> None:
         self.origin = origin
         self.incarnation = incarnation
+        self._head = batch_head((origin, incarnation))
         self.queue: deque[Submission] = deque()
         """Submissions that wait to be proposed, oldest first."""
         self._queue_bytes = 0
@@ -155,13 +159,9 @@ class Proposals:
             return None
         sequence = self._next_sequence
         self._next_sequence += 1
-        chunks[0] = store_pb2.CommandBatch(
-            origin=self.origin,
-            incarnation=self.incarnation,
-            sequence=sequence,
-            settled_below=min(self._in_flight, default=sequence),
-            callers=_callers(submissions) if has_users else (),
-        ).SerializeToString()
+        chunks[0] = self._head + _NUMBERS % (rare_varint(sequence), rare_varint(min(self._in_flight, default=sequence)))
+        if has_users:
+            chunks[0] += store_pb2.CommandBatch(callers=_callers(submissions)).SerializeToString()
         batch = Batch(sequence, Proposal(b"".join(chunks)), submissions)
         self._in_flight[sequence] = batch
         return batch
@@ -217,6 +217,11 @@ class Proposals:
                 _fail(submission, message, proposed)
         for submission in queue:
             _fail(submission, message, Outcome.NOT_APPLIED)
+
+
+def batch_head(wanted: tuple[NodeId, int]) -> bytes:
+    """The bytes with which every serialized batch of the given origin and incarnation begins."""
+    return store_pb2.CommandBatch(origin=wanted[0], incarnation=wanted[1]).SerializeToString()
 
 
 def _callers(submissions: list[Submission]) -> list[store_pb2.Caller]:

@@ -11,7 +11,7 @@ from raftkv.immutable import immutable
 from raftkv.raft.types import Entry, NodeId, Proposal, SnapshotMeta
 
 
-@immutable(kw_only=True)
+@immutable
 class PreVoteRequest:
     """Asks whether the receiver would vote for the sender in `term`. A pre-vote request changes neither the receiver's
     term nor its vote (dissertation §9.6).
@@ -24,7 +24,7 @@ class PreVoteRequest:
     last_term: int
 
 
-@immutable(kw_only=True)
+@immutable
 class PreVoteResponse:
     """If the pre-vote is granted, `term` is the requested term. If the pre-vote is refused, `term` is the voter's own
     term.
@@ -39,7 +39,7 @@ class PreVoteResponse:
     has_leader: bool = False
 
 
-@immutable(kw_only=True)
+@immutable
 class VoteRequest:
     """The RequestVote message of the Raft paper (figure 2). If `leadership_transfer` is set, the receiver may vote
     although its current leader is alive (dissertation §4.2.3).
@@ -53,7 +53,7 @@ class VoteRequest:
     leadership_transfer: bool = False
 
 
-@immutable(kw_only=True)
+@immutable
 class VoteResponse:
     sender: NodeId
     receiver: NodeId
@@ -61,7 +61,7 @@ class VoteResponse:
     granted: bool
 
 
-@immutable(kw_only=True)
+@immutable
 class AppendRequest:
     """The AppendEntries message of the Raft paper (figure 2). If the request contains no entries, it only asks whether
     the logs match up to `prev_index`.
@@ -78,11 +78,11 @@ class AppendRequest:
     prev_index: int
     prev_term: int
     commit_index: int
-    entries: tuple[Entry, ...] = ()
     is_notice: bool = False
+    entries: tuple[Entry, ...] = ()
 
 
-@immutable(kw_only=True)
+@immutable
 class AppendResponse:
     """If the request was accepted, the follower's log on disk matches the leader's log up to `match_index`.
 
@@ -100,7 +100,7 @@ class AppendResponse:
     conflict_term: int = 0
 
 
-@immutable(kw_only=True)
+@immutable
 class HeartbeatRequest:
     """A heartbeat. `read_round` is the number of the heartbeat round, which followers return to confirm linearizable
     reads.
@@ -117,7 +117,7 @@ class HeartbeatRequest:
     receiver_is_silent: bool = False
 
 
-@immutable(kw_only=True)
+@immutable
 class HeartbeatResponse:
     """`severity` tells how unhealthy the sender is; 0 means healthy. See `Raft.set_severity`."""
 
@@ -128,7 +128,7 @@ class HeartbeatResponse:
     severity: int = 0
 
 
-@immutable(kw_only=True)
+@immutable
 class InstallSnapshot:
     """Tells the receiver's Raft core that a whole snapshot has arrived, and that its digest was verified."""
 
@@ -138,7 +138,7 @@ class InstallSnapshot:
     snapshot: SnapshotMeta
 
 
-@immutable(kw_only=True)
+@immutable
 class TimeoutNow:
     """The leader asks the receiver to campaign at once (dissertation §3.10)."""
 
@@ -147,7 +147,7 @@ class TimeoutNow:
     term: int
 
 
-@immutable(kw_only=True)
+@immutable
 class Resigned:
     """The sender was the leader of this term and has stepped down. The followers can start an election without waiting
     for a timeout.
@@ -158,7 +158,7 @@ class Resigned:
     term: int
 
 
-@immutable(kw_only=True)
+@immutable
 class TransferLeadership:
     """A request to make `target` the leader. A follower forwards this request to the current leader."""
 
@@ -168,7 +168,7 @@ class TransferLeadership:
     target: NodeId
 
 
-@immutable(kw_only=True)
+@immutable
 class ProposeRequest:
     """Proposals that a follower forwards to the leader. If forwarded proposals are lost, they can safely be proposed
     again, because the state machine ignores duplicates.
@@ -180,7 +180,7 @@ class ProposeRequest:
     proposals: tuple[Proposal, ...]
 
 
-@immutable(kw_only=True)
+@immutable
 class ProposeRejected:
     """The refusal of a ProposeRequest. The receiver appended none of the proposals, for example because it is not the
     leader.
@@ -191,7 +191,7 @@ class ProposeRejected:
     term: int
 
 
-@immutable(kw_only=True)
+@immutable
 class ReadIndexRequest:
     """A follower asks the leader for an index at which a local read is linearizable (dissertation §6.4)."""
 
@@ -201,7 +201,7 @@ class ReadIndexRequest:
     context: int
 
 
-@immutable(kw_only=True)
+@immutable
 class ReadIndexResponse:
     sender: NodeId
     receiver: NodeId
