@@ -47,10 +47,13 @@ HELD_MAX = 64
 job. Holding back entries avoids waking up the thread for each of them.
 """
 PART_BYTES = 64 << 10
-"""Maximum total size, in bytes, of several entries that are applied together. A single entry can be larger."""
+"""Maximum total size, in bytes, of several entries that are held back or applied together. A single entry can be
+larger.
+"""
 LOOP_ENTRIES_MAX = 8
-"""If at most this many entries are waiting, the event loop applies them itself. If more entries are waiting, the event
-loop passes them to the state machine's thread.
+LOOP_BYTES_MAX = 8 << 10
+"""If the waiting entries are within both limits, the event loop applies them itself. Otherwise, the event loop passes
+them to the state machine's thread.
 """
 
 Task = Callable[[], None]
@@ -86,6 +89,7 @@ class ApplyQueue:
         results of these entries, and it would take longer to wake the thread for a few entries than to apply them
         later.
         """
+        self._held_bytes = 0
         self._is_observed = False
         self.given_index = machine.applied_index
         """Index of the last entry that was passed to the state machine's thread. The entries in `_held` have higher
@@ -113,7 +117,9 @@ class ApplyQueue:
         # change the state.
         batches, can_defer = self._early_acks.committed(entries)
         self._held += entries
-        if len(self._held) > HELD_MAX or not can_defer:
+        for entry in entries:
+            self._held_bytes += entry.size
+        if len(self._held) > HELD_MAX or self._held_bytes > PART_BYTES or not can_defer:
             self._wake()
         elif self._is_observed:
             # First send the responses that are already known, and apply the entries afterwards.
@@ -123,10 +129,13 @@ class ApplyQueue:
     def _wake(self) -> None:
         """Pass all entries that wait in `_held` to the state machine's thread."""
         if self._held:
-            held, self._held = self._held, []
-            self.given_index = held[-1].index
-            for part in _parts(held):
+            for part in _parts(self._take_held()):
                 self._tasks.put(partial(self._apply, part))
+
+    def _take_held(self) -> list[Entry]:
+        held, self._held, self._held_bytes = self._held, [], 0
+        self.given_index = held[-1].index
+        return held
 
     def install(self, path: Path, snapshot: SnapshotMeta) -> None:
         """Replace the whole state of the state machine by a received snapshot. The event `Installed` is posted after
@@ -164,13 +173,12 @@ class ApplyQueue:
         all committed entries are applied now.
         """
         held = self._held
-        if held and len(held) <= LOOP_ENTRIES_MAX and self._early_acks.has_acked(held[-1].index):
+        is_few = len(held) <= LOOP_ENTRIES_MAX and self._held_bytes <= LOOP_BYTES_MAX
+        if held and is_few and self._early_acks.has_acked(held[-1].index):
             if held[0].index != self._machine.applied_index + 1:
                 return False
-            self._held = []
-            self.given_index = held[-1].index
             self._early_acks.state_changed()
-            for _ in self._steps_of(held):
+            for _ in self._steps_of(self._take_held()):
                 pass
         return not self._held and self.given_index == self._machine.applied_index
 
@@ -261,7 +269,7 @@ class ApplyQueue:
         """Context manager that surrounds each commit of the database. The state does not change during a commit, so the
         event loop can acknowledge puts early.
         """
-        self._early_acks.allow_early_acks(is_long=True)
+        self._early_acks.allow_early_acks()
         # If entries arrive during the commit, the method `apply` checks whether their responses can be sent early.
         if self.backlog:
             self._post(Committing(self._acknowledge_early))

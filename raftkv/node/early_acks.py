@@ -43,12 +43,6 @@ from raftkv.state.machine.plain_puts import PutResponses, SessionPuts, plain_put
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.sessions import Session
 
-SHORT_BYTES: Final = 4096
-"""Puts in entries up to this size are always answered before they are applied, so the response to a single small put
-does not have to wait for the apply thread. Puts in larger entries are answered early only during long operations of the
-apply thread, such as a commit of the database. At other times, acknowledging large entries early would only be extra
-work.
-"""
 ORIGIN_TAG: Final = b"\x08"
 """First byte of every serialized batch of commands that clients have sent."""
 
@@ -93,25 +87,22 @@ class EarlyAcks:
 
         Returns:
             The batches whose responses are already known and can be sent to the clients now, and whether it is harmless
-            to apply the entries later. Small entries can be applied later if no client of this node waits for their
-            results.
+            to apply the entries later, because no client of this node waits for their results.
         """
         unapplied, applied_index = self._unapplied, self._machine.applied_index
         while unapplied and unapplied[0].index <= applied_index:
             unapplied.popleft()
-        size, has_ours, is_urgent = 0, False, False
+        has_ours = is_urgent = False
         for entry in entries:
             unapplied.append(entry)
-            size += entry.size
             if entry.data.startswith(self._ours):
                 has_ours = True
             elif entry.kind is not EntryKind.COMMANDS or not entry.data.startswith(ORIGIN_TAG):
                 # The entry changes the membership or advances the replicated clock, so the state machine must apply it
                 # immediately.
                 is_urgent = True
-        is_short = size <= SHORT_BYTES
-        batches = self._acknowledge(is_short=is_short) if has_ours else ()
-        can_defer = is_short and not is_urgent and (not has_ours or self._acked_index >= entries[-1].index)
+        batches = self._acknowledge() if has_ours else ()
+        can_defer = not is_urgent and (not has_ours or self._acked_index >= entries[-1].index)
         return batches, can_defer
 
     def acknowledge(self) -> Sequence[AppliedBatch]:
@@ -120,9 +111,9 @@ class EarlyAcks:
         """
         if not any(entry.data.startswith(self._ours) for entry in self._unapplied):
             return ()
-        return self._acknowledge(is_short=True)
+        return self._acknowledge()
 
-    def _acknowledge(self, *, is_short: bool) -> Sequence[AppliedBatch]:
+    def _acknowledge(self) -> Sequence[AppliedBatch]:
         """Return the batches that can be answered before they are applied. While another thread might change the state,
         no batch can be answered early.
         """
@@ -130,8 +121,6 @@ class EarlyAcks:
             return ()
         try:
             if self._forecast is None:
-                if not is_short:
-                    return ()
                 self._forecast = self._new_forecast()
             batches = self._forecast.responses(self._unapplied)
             for batch in batches:
@@ -170,13 +159,8 @@ class EarlyAcks:
 
     # On the apply thread ----------------------------------------------------------------------------------------------
 
-    def allow_early_acks(self, *, is_long: bool = False) -> None:
-        """From now on, the event loop may read the state, until the apply thread calls `go_on`. `is_long` tells whether
-        the apply thread will be busy for a long time, for example with a commit. While the apply thread is busy, the
-        responses to large puts are also sent before the puts are applied.
-        """
-        if is_long:
-            self._forecast = self._new_forecast()
+    def allow_early_acks(self) -> None:
+        """From now on, the event loop may read the state, until the apply thread calls `go_on`."""
         self._state_lock.release()
 
     def go_on(self) -> None:

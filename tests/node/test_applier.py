@@ -14,8 +14,8 @@ import pytest
 from raftkv.errors import CorruptionError, InvalidArgument, RequestError
 from raftkv.lab.cluster.process import wait_until
 from raftkv.node import Applier, early_acks
-from raftkv.node.applier import PART_BYTES, ApplyQueue
-from raftkv.node.early_acks import SHORT_BYTES, PutForecast
+from raftkv.node.applier import LOOP_BYTES_MAX, PART_BYTES, ApplyQueue
+from raftkv.node.early_acks import PutForecast
 from raftkv.node.events import (
     AnsweredEarly,
     Applied,
@@ -308,11 +308,20 @@ def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: 
     applier.work()
 
 
-def test_large_puts_are_acknowledged_when_applied(bench: Bench) -> None:
+def test_a_large_put_is_acknowledged_at_once_and_applied_on_the_thread(bench: Bench) -> None:
+    bench.call(lambda machine: get(machine, b"key"))
+    ran_on: list[int] = []
+    bench.applier.observe(lambda _: ran_on.append(threading.get_ident()))
+    bench.call(lambda _: None)
+    ran_on.clear()
     assert rests(bench)
-    assert not bench.applier.apply([batch(1, put(b"a", bytes(SHORT_BYTES)))])
 
-    assert revisions(bench.next(Applied).batches) == [(1, [2])]
+    told = bench.applier.apply([batch(1, put(b"key", bytes(LOOP_BYTES_MAX)))])
+
+    assert revisions(told) == revisions(bench.next(Applied).batches) == [(1, [2])]
+    bench.call(lambda _: None)
+    assert len(ran_on) == 1
+    assert ran_on != [threading.get_ident()]
 
 
 def test_a_node_stops_if_a_result_differs_from_its_early_ack(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -257,7 +257,7 @@ def test_puts_acknowledged_before_a_defragmentation_are_still_expected(machine: 
     apply(machine, grant(9))
     acks = EarlyAcks(machine, wanted=US)
     entries = [batch(2, put(b"a")), batch(3, put(b"a", lease=9)), batch(4, put(b"a", lease=9))]
-    acks.allow_early_acks(is_long=True)
+    acks.allow_early_acks()
     batches, _ = acks.committed(entries)
     assert len(batches) == 3
     acks.go_on()
