@@ -56,7 +56,7 @@ async def test_responses_have_the_order_of_the_commands(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
         first, second = submitted(only, b"a", b"b", b"c"), submitted(only, b"d")
 
-        revisions = [answer.header.revision for answer in await first + await second]
+        revisions = [answer.header.revision for answer in (*await first, *await second)]
 
         assert revisions == [2, 3, 4, 5]
         assert list(everything(only.machine)) == [b"a", b"b", b"c", b"d"]

@@ -111,12 +111,13 @@ class KvService:
 
     def _get_all(self, gets: Together[bytes | rpc_pb2.RangeRequest], respond: Respond) -> None:
         requests = gets.requests
+        reads_count = len(set(requests) if isinstance(requests[0], bytes) else requests)
         read_bytes(
             self._node,
             lambda machine, requests: machine.gets(requests, gets.caller),
             gets,
             respond,
-            is_short=len(requests) <= SHORT_GETS_MAX,
+            is_short=reads_count <= SHORT_GETS_MAX,
             is_local=isinstance(requests[0], LocalKey),
         )
 

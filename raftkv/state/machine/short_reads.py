@@ -14,6 +14,9 @@ from raftkv.state.mvcc.store import Store
 
 T = TypeVar("T")
 
+Get = bytes | rpc_pb2.RangeRequest
+"""A request for a single key. If the request has no options, the key itself can stand for it."""
+
 READ_BYTES: Final = 1 << 20
 """When the responses have this total size, in bytes, the remaining requests must wait for the next step."""
 
@@ -37,12 +40,22 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
     return answers
 
 
-def read_one(store: Store, judge: ReadJudge, caller: Caller, request: bytes | rpc_pb2.RangeRequest) -> bytes:
-    """Read a single key, if the caller has the permission. For a request without options, the caller can pass the key
-    instead of a request message.
+def read_gets(store: Store, judge: ReadJudge, caller: Caller, requests: Sequence[Get]) -> list[bytes | RequestError]:
+    """Read single keys, if the caller has the permission; see `read_each`. A key without options is read only once,
+    because many clients often read the same key at the same time.
     """
-    if isinstance(request, bytes):
-        judge.check_key(caller, request)
-        return read_key(store, request)
-    judge.check_range(caller, request)
-    return read_range(store, request)
+    found: dict[bytes, bytes] = {}
+
+    def read(request: Get) -> bytes:
+        if not isinstance(request, bytes):
+            judge.check_range(caller, request)
+            return read_range(store, request)
+        answer = found.get(request)
+        if answer is None:
+            judge.check_key(caller, request)
+            answer = found[request] = read_key(store, request)
+        else:
+            store.operation_counts.ranges += 1
+        return answer
+
+    return read_each(requests, read)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -36,7 +35,7 @@ from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.pacing import CompactionPace
 from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
-from raftkv.state.machine.short_reads import read_each, read_one
+from raftkv.state.machine.short_reads import Get, read_gets
 from raftkv.state.machine.unflushed import Unflushed
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.compaction import compact_some
@@ -425,15 +424,12 @@ class StateMachine:
         self.has_read_large = len(answer) >= LARGE_ANSWER_BYTES
         return answer
 
-    def gets(
-        self, requests: Sequence[bytes | rpc_pb2.RangeRequest], caller: Caller = NOBODY
-    ) -> list[bytes | RequestError]:
+    def gets(self, requests: Sequence[Get], caller: Caller = NOBODY) -> list[bytes | RequestError]:
         """Answer several range requests, each of which reads a single key. Each response has the same form as the
-        result of `range_bytes`. If a request has no options, the caller can pass the key as bytes instead of a
-        `RangeRequest`. If the responses become too large, the remaining requests are not answered.
+        result of `range_bytes`. If the responses become too large, the remaining requests are not answered.
         """
         with lmdb_errors("read"):
-            answers = read_each(requests, partial(read_one, self._store, self._judge, caller))
+            answers = read_gets(self._store, self._judge, caller, requests)
         last = answers[-1] if answers else b""
         self.has_read_large = isinstance(last, bytes) and len(last) >= LARGE_ANSWER_BYTES
         return answers

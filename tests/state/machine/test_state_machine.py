@@ -300,6 +300,17 @@ def test_many_operations_cause_a_commit_only_if_the_index_is_large(tmp_path: Pat
     machine.close()
 
 
+def test_gets_of_the_same_key_have_the_same_response_and_are_all_counted(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path)
+    apply(machine, put(b"a", b"1"), put(b"b", b"2"))
+    a, b, missing = (machine.range_bytes(rpc.RangeRequest(key=key)) for key in (b"a", b"b", b"c"))
+    counted = machine.operation_counts.ranges
+
+    assert machine.gets([b"a", b"b", b"c", b"a", b"c"]) == [a, b, missing, a, missing]
+    assert machine.operation_counts.ranges == counted + 5
+    machine.close()
+
+
 def test_the_state_machine_reports_its_sizes(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
     before = machine.bytes_in_use
