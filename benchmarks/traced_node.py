@@ -20,9 +20,12 @@ from types import FrameType
 from typing import Any, Final
 
 from raftkv.cli import main
+from raftkv.net.http2 import Connection
 from raftkv.net.listeners.http2_protocol import Http2Protocol
+from raftkv.node.applier import ApplyQueue
 from raftkv.node.node import Node
 from raftkv.state.machine import StateMachine
+from raftkv.storage.files import OsFileSystem
 from raftkv.storage.wal import Wal
 from raftkv.transport.dialing import _Dialed
 from raftkv.transport.link import PeerLink
@@ -35,8 +38,8 @@ CALLER: Final = "the caller"
 Step = tuple[int, str]
 
 _steps: deque[Step] = deque(maxlen=STEPS_MAX)
-_names: dict[int, str] = {}
-"""Names of the other nodes by the file descriptor of their connection."""
+_names: dict[Connection, str] = {}
+"""Names of the other nodes by their connection."""
 
 
 def record(what: str) -> None:
@@ -76,25 +79,24 @@ def _around(owner: type, name: str, begins: str, ends: str) -> None:
     setattr(owner, name, recorded)
 
 
-def _peer_of(connection: Any) -> str:
-    socket = connection._transport.get_extra_info("socket")
-    return _names.get(socket.fileno(), CALLER)
+def _peer_of(protocol: Http2Protocol | _Dialed) -> str:
+    return _names.get(protocol.carrier if isinstance(protocol, Http2Protocol) else protocol._carrier, CALLER)
 
 
 def _name_peer(link: PeerLink, stream: Any) -> None:
-    _names[stream.socket.fileno()] = link.name
+    _names[stream.carrier] = link.name
 
 
 def install() -> None:
     _before(PeerLink, "attach", _name_peer)
     for connection in (Http2Protocol, _Dialed):
         _before(connection, "data_received", lambda self, _: f"reads from {_peer_of(self)}")
-    _before(Http2Protocol, "flush", lambda self: f"writes to {_peer_of(self)}" if self._outgoing else None)
+    _before(Http2Protocol, "_write_to_socket", lambda self, _: f"writes to {_peer_of(self)}")
     _before(_Dialed, "_write", lambda self, _: f"writes to {_peer_of(self)}")
     _around(Node, "_advance", "runs the core", "core done")
-    _around(Wal, "append", "writes the log", "log written")
-    _around(Wal, "sync", "syncs", "synced")
-    _around(StateMachine, "apply", "applies", "applied")
+    _before(Wal, "append", lambda _self, _saves: "encodes a record")
+    _around(OsFileSystem, "write", "writes and syncs", "synced")
+    _around(ApplyQueue, "_apply_held", "applies", "applied")
     _around(StateMachine, "gets", "reads the state", "state read")
     signal.signal(signal.SIGUSR2, report)
 
