@@ -17,6 +17,7 @@ import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import groupby
 from typing import Any
 
@@ -219,6 +220,7 @@ class Proposals:
             _fail(submission, message, Outcome.NOT_APPLIED)
 
 
+@lru_cache(maxsize=16)
 def batch_head(wanted: tuple[NodeId, int]) -> bytes:
     """The bytes with which every serialized batch of the given origin and incarnation begins."""
     return store_pb2.CommandBatch(origin=wanted[0], incarnation=wanted[1]).SerializeToString()
