@@ -117,7 +117,7 @@ class WatchService:
         self._users = users
         self._who = who
         self._audit = audit
-        self._feed = WatchFeed(node, self._hub, limits, on_work=self._schedule, on_users=self._judge_again)
+        self._feed = WatchFeed(node, self._hub, limits, on_work=self._work_now, on_users=self._judge_again)
         self._budget = Budget(limits.outboxes_bytes)
         self._streams: OpenStreams[_Stream] = OpenStreams(
             lambda: bool(node.raft.leader),
@@ -315,9 +315,23 @@ class WatchService:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._work)
 
+    def _work_now(self) -> None:
+        """Begin to deliver new changes without waiting for the event loop, unless earlier work is unfinished."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._work()
+
     def _work(self) -> None:
         """Check some watches, or deliver some changes, and then let other tasks run."""
-        self._is_scheduled = False
+        try:
+            has_more = self._step()
+        finally:
+            self._is_scheduled = False
+        if has_more:
+            self._schedule()
+
+    def _step(self) -> bool:
+        """Do a limited amount of work, and return whether more work is pending."""
         if self._checks:
             self._checks.advance(CHECKS_PER_TURN)
             has_more = True
@@ -326,5 +340,4 @@ class WatchService:
             self._feed.work()
         for _ in range(min(WAKES_PER_TURN, len(self._to_wake))):
             self._to_wake.popleft().wake()
-        if has_more or self._to_wake:
-            self._schedule()
+        return has_more or bool(self._to_wake)
