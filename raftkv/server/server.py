@@ -584,7 +584,7 @@ class Server:
         request_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         rpcs = dict(self._services.rpcs)
         batch_bytes_max = max(BATCH_BYTES_MAX, request_bytes_max)
-        rpcs[paths.BATCHES] = replace(rpcs[paths.BATCHES], message_bytes_max=batch_bytes_max, is_urgent=True)
+        rpcs[paths.BATCHES] = replace(rpcs[paths.BATCHES], message_bytes_max=batch_bytes_max)
         http_urls, metrics_urls = config.listen_client_http_urls, config.listen_metrics_urls
         clients = Listener(
             config.listen_client_urls,

@@ -44,5 +44,9 @@ class Call(Protocol):
         bytes.
         """
 
-    async def write(self, response: Response) -> None:
-        """Send one serialized response of a stream. Returns when the client has room for the next response."""
+    async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
+        """Send one serialized response of a stream. Returns when the client has room for the next response.
+
+        Raises:
+            TimeoutError: the client has read nothing for `stalled_s` seconds.
+        """

@@ -74,7 +74,6 @@ class CallHeaders:
     def __init__(self, path: str, fields: Fields, rpcs: Mapping[str, Rpc], *, message_bytes_max: int) -> None:
         self.rpc = rpcs.get(path)
         self.message_bytes_max = (self.rpc and self.rpc.message_bytes_max) or message_bytes_max
-        self.is_urgent = self.rpc is not None and self.rpc.is_urgent
         self.refusal = None if self.rpc is not None else _unknown(path, rpcs)
         self.timeout_s: float | None = None
         self.encoding = b""
@@ -180,7 +179,12 @@ class GrpcCall(Served):
         return self._headers.metadata
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
-        """Send a response. Raises TimeoutError if the client reads nothing for `stalled_s` seconds."""
+        """Send a response. Raises TimeoutError if the client reads nothing for `stalled_s` seconds.
+
+        In each iteration of the event loop, the first response on a connection is written to the socket at once. Further
+        responses are written together.
+        """
+        is_first = not self._port.is_collecting
         if not self._has_started:
             self._has_started = True
             self.carrier.begin(self, HEADERS)
@@ -188,9 +192,10 @@ class GrpcCall(Served):
             await self._send_pieces(response, stalled_s)
             return
         self.carrier.send(self, framed(response))
-        if self._headers.is_urgent:
+        if is_first:
             self.flush()
-        await self._until_sent(stalled_s)
+        if self.unsent is not None:
+            await self._until_sent(stalled_s)
 
     # Events of the connection -----------------------------------------------------------------------------------------
 

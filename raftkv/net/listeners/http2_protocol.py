@@ -86,6 +86,8 @@ class Http2Protocol(asyncio.Protocol):
         self._last_headers: CallHeaders
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
+        self.is_collecting = False
+        """Whether something was written in this iteration of the event loop, so that a flush is scheduled."""
 
     # Events of the event loop -----------------------------------------------------------------------------------------
 
@@ -146,12 +148,17 @@ class Http2Protocol(asyncio.Protocol):
     # Sending ----------------------------------------------------------------------------------------------------------
 
     def _write(self, data: bytes) -> None:
-        if not self._outgoing:
-            self.loop.call_soon(self.flush)
+        if not self.is_collecting:
+            self.is_collecting = True
+            self.loop.call_soon(self._end_collecting)
         self._outgoing.append(data)
         self._outgoing_bytes += len(data)
         if self._outgoing_bytes >= FLUSH_BYTES:
             self.flush()
+
+    def _end_collecting(self) -> None:
+        self.is_collecting = False
+        self.flush()
 
     def flush(self) -> None:
         """Write all collected responses to the socket in one step."""

@@ -111,8 +111,6 @@ class Rpc:
         gathered: optional handler that executes most requests in batches, which is cheaper than `unary`, or than
             `streaming` for calls with one request.
         message_bytes_max: maximum size of a gRPC request; None: the maximum of the port.
-        is_urgent: write each response of a stream to the socket at once. By default, all responses of one iteration of
-            the event loop are written together.
     """
 
     method: Method
@@ -123,4 +121,3 @@ class Rpc:
     streaming: Streaming | None = None
     raw: Raw | None = None
     message_bytes_max: int | None = None
-    is_urgent: bool = False

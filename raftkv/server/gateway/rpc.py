@@ -82,8 +82,9 @@ class JsonCall:
     certificates, too, because it would otherwise log in every client with the gateway's own certificate.
     """
 
-    async def write(self, response: Response) -> None:
-        await self.send(response)
+    async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
+        async with asyncio.timeout(stalled_s):
+            await self.send(response)
 
     async def carry_out(self, rpc: Rpc, request: bytes, requests: Callable[[], AsyncIterator[bytes]]) -> None:
         """Call a gRPC method with `request`, or with all `requests` if the method takes a stream.

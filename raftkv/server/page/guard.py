@@ -90,7 +90,7 @@ class _Caller:
         self.identity: Identity | None = None
         self.metadata: Metadata = tuple((name, value) for name, value in exchange.headers if name == "authorization")
 
-    async def write(self, response: Response) -> None:
+    async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         raise AssertionError("a report is one answer")
 
 

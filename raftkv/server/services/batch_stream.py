@@ -181,15 +181,15 @@ class _Stream:
         async with self._writing:
             self.untaken_bytes -= size  # From now on, the connection counts the bytes of this response.
             try:
-                async with asyncio.timeout(dispatch.STALLED_S):
-                    await self._call.write(encoded)
+                await self._call.write(encoded, stalled_s=dispatch.STALLED_S)
             except TimeoutError:
                 raise DeadlineExceeded(TIMED_OUT, outcome=Outcome.UNKNOWN) from None
 
     def _context_of(self, request: store_pb2.NumberedRequest) -> Context:
         if not request.hold_ms:
             return self._context
-        return self._context._replace(hold_s=min(time_budget_s(request.hold_ms / 1000), HOLD_MAX_S))
+        caller, _, address, common_name = self._context
+        return Context(caller, min(time_budget_s(request.hold_ms / 1000), HOLD_MAX_S), address, common_name)
 
 
 def _begun(work: Coroutine[None, None, None]) -> asyncio.Task[None]:

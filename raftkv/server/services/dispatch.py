@@ -268,8 +268,7 @@ class Services:
                 ):
                     async for response in responses:
                         answer = response if isinstance(response, bytes) else response.SerializeToString()
-                        async with asyncio.timeout(STALLED_S):
-                            await call.write(answer)
+                        await call.write(answer, stalled_s=STALLED_S)
                         counts.sent += 1
             except RequestError as error:
                 counts.handled[error.code] += 1
@@ -317,8 +316,8 @@ class _CountingCall:
     def metadata(self) -> Metadata:
         return self._call.metadata
 
-    async def write(self, response: Response) -> None:
-        await self._call.write(response)
+    async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
+        await self._call.write(response, stalled_s=stalled_s)
         self._counts.sent += 1
 
 

@@ -307,17 +307,21 @@ async def test_a_malformed_http2_request_is_reset() -> None:
     assert wire.said.endswith(frames.reset(1, ErrorCode.PROTOCOL_ERROR))
 
 
-@pytest.mark.parametrize("is_urgent", [True, False])
-async def test_only_urgent_responses_are_written_before_the_event_loop_continues(is_urgent: bool) -> None:
+async def test_only_the_first_response_is_written_before_the_event_loop_continues() -> None:
     wire = Wire()
     written = []
 
     async def serve(_requests: AsyncIterator[bytes], watching: Call) -> None:
-        await watching.write(b"response")
-        written.append(b"response" in wire.said)
+        for pair in ((b"first", b"second"), (b"third", b"fourth")):
+            await asyncio.sleep(0)
+            for response in pair:
+                await watching.write(response)
+                written.append(response in wire.said)
 
-    protocol = port(wire, streaming=serve, is_urgent=is_urgent)
+    protocol = port(wire, streaming=serve)
     protocol.data_received(call(WATCH, 1))
     await settled()
+    await settled()
 
-    assert written == [is_urgent]
+    assert written == [True, False, True, False]
+    assert b"fourth" in wire.said
