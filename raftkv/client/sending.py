@@ -103,9 +103,9 @@ class Sender:
         """Return the time limit of a call in seconds. If `timeout` is None, return the client's default timeout."""
         return self.timeout if timeout is None else checked_timeout(timeout)
 
-    async def send(self, operation: Operation[T], timeout: float | None) -> T:
-        """Send a request, and return its result."""
-        return await self.begin(operation, self.seconds(timeout))
+    def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]:
+        """Return a coroutine that sends a request, and returns its result."""
+        raise NotImplementedError
 
     async def send_to(self, operation: Operation[T], endpoint: str | None, timeout: float | None) -> T:
         """Send a request to the given endpoint. If `endpoint` is None, send the request to the endpoint that the client
@@ -116,21 +116,21 @@ class Sender:
         seconds, address = self.seconds(timeout), parse_endpoint(endpoint, self.endpoints, tls=self.tls is not None)
         return await self.run(lambda engine: engine.ask(operation, address, seconds))
 
-    async def write(
+    def write(
         self,
         make: Callable[[SupportsIndex], Operation[T]],
         lease: SupportsIndex,
         ttl: int | None,
         timeout: float | None,
-    ) -> T:
+    ) -> Coroutine[Any, Any, T]:
         """Write a key with a lease, or a key that expires after `ttl` seconds. The function `make` creates the request
         from the ID of the lease.
         """
         lifetime = checked_lifetime(ttl, lease)
         if lifetime is None:
-            return await self.send(make(lease), timeout)
+            return self.send(make(lease), timeout)
         seconds = self.seconds(timeout)
-        return await self.run(lambda _: self.expiry.write(make, lifetime, seconds))
+        return self.run(lambda _: self.expiry.write(make, lifetime, seconds))
 
     async def increment(
         self, key: calls.Key, by: int, least: int | None, lease: SupportsIndex, ttl: int | None, timeout: float | None
@@ -183,8 +183,8 @@ class AsyncSender(Sender):
         self.home: AsyncHome = AsyncHome(self.engine)
         super().__init__(endpoints, timeout, limits, tls, login, self.home)
 
-    async def send(self, operation: Operation[T], timeout: float | None) -> T:
-        return await self.engine().perform(operation, self.seconds(timeout))
+    def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]:
+        return self.engine().perform(operation, self.seconds(timeout))
 
     def caller(self) -> Caller:
         return this_task()
