@@ -18,6 +18,9 @@ from raftkv.lab.cluster import LocalCluster, probe
 RESULTS = Path(__file__).parent / "results"
 SCRATCH = Path(".raftkv")
 MIB = 1024 * 1024
+QUIET_S, QUIET_SHARE = 0.5, 0.1
+"""Nodes are quiet if together they use less than this share of a processor for this number of seconds."""
+QUIET_WAIT_S = 30.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -117,6 +120,19 @@ def figures(cluster: LocalCluster) -> list[NodeFigures]:
             )
         )
     return found
+
+
+def wait_until_quiet(cluster: LocalCluster) -> None:
+    """Wait until the nodes have finished the work that an earlier load has left, but at most for `QUIET_WAIT_S`.
+
+    A compaction returns when the leader has removed the history. The followers would slow down the next measurement.
+    """
+    pids, end = [cluster.pid(name) or 0 for name in cluster.names], time.monotonic() + QUIET_WAIT_S
+    while time.monotonic() < end:
+        before = sum(map(cpu_seconds, pids))
+        time.sleep(QUIET_S)
+        if sum(map(cpu_seconds, pids)) - before < QUIET_SHARE * QUIET_S:
+            return
 
 
 def memory_bytes(pid: int) -> tuple[int, int]:

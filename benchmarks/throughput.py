@@ -104,6 +104,7 @@ def one_run(cluster: LocalCluster, case: Case, client: str, settings: Settings) 
     of the nodes.
     """
     endpoints = measure.endpoints_leader_first(cluster)
+    measure.wait_until_quiet(cluster)
     before, nodes_before = measure.leadership(cluster), measure.figures(cluster)
     seen = _loaded(endpoints, case, client, settings, cluster.tls)
     after, nodes = measure.leadership(cluster), measure.figures(cluster)
