@@ -112,6 +112,7 @@ def apply_looks_at_the_clock(plant: Planter) -> None:
         return original(self, store, command, *others)
 
     plant(Application, "_apply_command", apply)
+    plant(Application, "_apply_plain_put", lambda self, store, command, *others: 0)
     plant(application, "plain_puts", nothing)
 
 
@@ -145,6 +146,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
 
 @bug(50, tier=2, seed=1)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
+    plant(Session, "is_new", lambda self, sequence: True)
     plant(Session, "are_new", lambda self, sequences, **_options: True)
 
 

@@ -19,10 +19,11 @@ from raftkv.state.auth.judging import check_command
 from raftkv.state.machine import alarms, settings
 from raftkv.state.machine.answers import Answer, AppliedBatch, apply_command
 from raftkv.state.machine.members import MemberTable, after_change, published, updated, with_roles
-from raftkv.state.machine.plain_puts import PlainPuts, PutResponses, plain_puts
+from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts, PutResponses, plain_puts, put_response
 from raftkv.state.machine.records import Records, check_version, write_members, write_version
-from raftkv.state.machine.sessions import SESSION_TTL_MS
+from raftkv.state.machine.sessions import SESSION_TTL_MS, check_of_put
 from raftkv.state.machine.users import change_users, lease_is_in, sign_in
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowances
@@ -80,16 +81,22 @@ class Application:
         store, operations = self._store, batch.commands
         self._note_change(len(operations))
         is_wanted = wanted == (origin, incarnation)
-        puts = plain_puts(batch, entry.data)
+        puts = plain_puts(batch, entry.data) if len(operations) >= MANY_COMMANDS else None
         if puts is not None and will_succeed(puts, batch, self.records, store.leases.exists):
             revisions = store.put_each(list(zip(puts.keys, puts.values, puts.leases, strict=True)))
             if puts.sessions:
                 self.records.sessions.keep_puts(puts, revisions, store.leases.clock_ms)
             return AppliedBatch(sequence, PutResponses(revisions)) if is_wanted else None
-        allowances = Allowances.of(self.records.version)
+        allowances: Allowances | None = None
         answers: list[Answer] = []
         physical_revision = operations_done = 0
         for command, caller in zip(operations, _callers_of(batch), strict=False):
+            if command.HasField("put") and (revision := self._apply_plain_put(store, command, caller)):
+                if is_wanted:
+                    answers.append(put_response(revision))
+                continue
+            if allowances is None:
+                allowances = Allowances.of(self.records.version)
             answer = yield from self._apply_command(store, command, caller, is_wanted, entry.term, allowances)
             operations_done += len(command.txn.success) + len(command.txn.failure)
             if operations_done >= OPERATIONS_PER_STEP:
@@ -100,6 +107,38 @@ class Application:
                 if isinstance(answer, rpc_pb2.CompactionResponse) and command.compaction.physical:
                     physical_revision = max(physical_revision, command.compaction.revision)
         return AppliedBatch(sequence, answers, physical_revision) if is_wanted else None
+
+    def _apply_plain_put(self, store: Store, command: store_pb2.Command, caller: Caller) -> int:
+        """Apply a put that has no options, except possibly a lease. Returns the revision of the put, or 0 if this
+        method cannot apply the put, so that `_apply_command` must do it.
+
+        For a plain put, this method has the same effect as `_apply_command`, but takes two thirds of the time.
+        """
+        put = command.put
+        key, lease, session_id = put.key, put.lease, command.session
+        if not 0 < len(key) <= KEY_BYTES_MAX or put.prev_kv or put.ignore_value or put.ignore_lease:
+            return 0
+        users = self.records.users
+        if users.is_on and (lease or not users.may_put(caller, key)):
+            return 0
+        if lease and not store.leases.exists(lease):
+            return 0
+        value = put.value
+        if not session_id:
+            store.put(key, value, lease)
+            return store.end_write()
+        sessions, sequence = self.records.sessions, command.sequence
+        session = sessions.used(session_id, store.leases.clock_ms)
+        if session is None or (users.is_on and session.user != caller.user):
+            return 0
+        if (below := command.settled_below) > session.settled_below:
+            sessions.settle(session, below)
+        if not session.is_new(sequence):
+            return 0
+        store.put(key, value, lease)
+        revision = store.end_write()
+        session.answers[sequence] = (check_of_put(key, value), revision)
+        return revision
 
     def _refusal(self, store: Store, command: store_pb2.Command, caller: Caller) -> RequestError | None:
         """Return an error if the caller has no permission to execute the command, else None."""
@@ -184,7 +223,7 @@ class Application:
             return SessionExpired(SESSION_EXPIRED)
         if (below := command.settled_below) != 0:
             sessions.settle(session, below)
-        if not session.are_new([command.sequence]):
+        if not session.is_new(command.sequence):
             return session.answer_again(command)
         if (refusal := self._refusal(store, command, caller)) is not None:
             return refusal

@@ -7,7 +7,7 @@ its revision. A node checks, applies and answers all plain puts of a batch toget
                                                   ──►   values     [1, 2, 3]     ──►   revisions 7, 8, 9
                session 5  session 5  session 5          sessions   {5: …}
 
-Handling the commands one by one has the same result, but takes twice as long.
+Handling the commands one by one has the same result, but takes longer.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
-COLUMNS_COMMANDS_MIN: Final = 8
-"""From this number of commands on, parsing a batch again as `CommandColumns` is faster than reading each command."""
+MANY_COMMANDS: Final = 8
+"""From this number of commands on, handling a batch as lists is faster than handling each command."""
 
 _put_fields: Final = attrgetter("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
 _session_fields: Final = attrgetter("session", "sequence", "settled_below")
@@ -62,9 +62,11 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     """
     commands = batch.commands
     # If `data` is longer than necessary, a command might contain a field twice, which would shift the columns.
-    if len(commands) >= COLUMNS_COMMANDS_MIN and batch.ByteSize() == len(data):
-        puts = _from_columns(store_pb2.CommandColumns.FromString(data).commands, len(commands))
-        if puts is not None:
+    if len(commands) >= MANY_COMMANDS and batch.ByteSize() == len(data):
+        columns = store_pb2.CommandColumns.FromString(data).commands
+        if len(columns.put.key) != len(commands):
+            return None
+        if (puts := _from_columns(columns, len(commands))) is not None:
             return puts
     return _from_commands(commands) if commands else None
 
@@ -91,12 +93,12 @@ def _from_commands(commands: Sequence[store_pb2.Command]) -> PlainPuts | None:
 
 
 def _from_columns(columns: store_pb2.CommandColumns.Commands, count: int) -> PlainPuts | None:
-    """Read `count` plain puts with values, if all or none have a lease, and all or none belong to the same session.
+    """Read `count` plain puts that are alike: all have a value, all or none have a lease, and all have the same session.
 
-    Returns None for all other batches, because a column does not show which commands lack a field.
+    Returns None for all other puts, because a column does not show which commands lack a field.
     """
     keys, values, leases, *options = (column[:] for column in _put_fields(columns.put))
-    if len(keys) != count or len(values) != count or len(leases) not in (0, count):
+    if len(values) != count or len(leases) not in (0, count):
         return None
     if any(options) or max(map(len, keys)) > KEY_BYTES_MAX:
         return None
@@ -129,10 +131,10 @@ class PutResponses(Sequence[rpc_pb2.PutResponse]):
     def __getitem__(self, position: int | slice) -> rpc_pb2.PutResponse | PutResponses:
         if isinstance(position, slice):
             return PutResponses(self.revisions[position])
-        return _put_response(self.revisions[position])
+        return put_response(self.revisions[position])
 
     def __iter__(self) -> Iterator[rpc_pb2.PutResponse]:
-        return map(_put_response, self.revisions)
+        return map(put_response, self.revisions)
 
     def __eq__(self, other: Any) -> bool:
         if isinstance(other, PutResponses):
@@ -143,7 +145,8 @@ class PutResponses(Sequence[rpc_pb2.PutResponse]):
         return f"PutResponses({self.revisions})"
 
 
-def _put_response(revision: int) -> rpc_pb2.PutResponse:
+def put_response(revision: int) -> rpc_pb2.PutResponse:
+    """Return the response to a plain put."""
     response = rpc_pb2.PutResponse()
     response.header.revision = revision
     return response

@@ -99,9 +99,14 @@ class Session:
             if isinstance(answer, bytes):
                 self.answer_bytes -= len(answer)
 
+    def is_new(self, sequence: int) -> bool:
+        """Return whether the write with this sequence number was not applied yet, so that it must be applied now. If
+        the write was already applied, call `answer_again` for the stored result.
+        """
+        return sequence >= self.settled_below and sequence not in self.answers and self._has_room_for(1)
+
     def are_new(self, sequences: Sequence[int], *, others: int = 0) -> bool:
-        """Return whether all writes with these sequence numbers must be applied now, because none was applied before,
-        and the session has room for their results. For a write that is not new, call `answer_again`.
+        """Return whether `is_new` would accept all of these writes, one after the other.
 
         The session must also have room for the results of `others` further puts that are already in progress.
         """
@@ -109,9 +114,11 @@ class Session:
             min(sequences) >= self.settled_below
             and len(set(sequences)) == len(sequences)
             and self.answers.keys().isdisjoint(sequences)
-            and len(self.answers) + others + len(sequences) <= ANSWERS_MAX
-            and self.answer_bytes < ANSWER_BYTES_MAX
+            and self._has_room_for(others + len(sequences))
         )
+
+    def _has_room_for(self, count: int) -> bool:
+        return len(self.answers) + count <= ANSWERS_MAX and self.answer_bytes < ANSWER_BYTES_MAX
 
     def answer_again(self, command: store_pb2.Command) -> Answer:
         """Return the stored result of a write that the client has sent again. An error about the session means that
@@ -267,8 +274,7 @@ class Sessions:
 
     def keep_puts(self, puts: PlainPuts, revisions: range, now_ms: int) -> None:
         """Store the revisions of plain puts in their sessions, which must exist."""
-        checks = map(zlib.crc32, puts.values, map(zlib.crc32, puts.keys))  # The same as `_check_of`.
-        answers = list(zip(checks, revisions, strict=True))
+        answers = list(zip(map(check_of_put, puts.keys, puts.values), revisions, strict=True))
         for session_id, numbered in puts.sessions.items():
             session = self.used(session_id, now_ms)
             assert session is not None, f"puts of the unknown session {session_id}"
@@ -356,12 +362,17 @@ class Sessions:
         return [(session_id, self._sessions.get(session_id)) for session_id in changed]
 
 
+def check_of_put(key: bytes, value: bytes) -> int:
+    """Return the checksum of a put, given its key and value: the same result as `_check_of`."""
+    return zlib.crc32(value, zlib.crc32(key))
+
+
 def _check_of(command: store_pb2.Command) -> int:
     """Return a checksum of a command. If two clients use the same session, different commands can have the same
     sequence number, and the checksum distinguishes them.
     """
     if command.HasField("put"):
-        return zlib.crc32(command.put.value, zlib.crc32(command.put.key))
+        return check_of_put(command.put.key, command.put.value)
     plain = store_pb2.Command()
     plain.CopyFrom(command)
     plain.ClearField("settled_below")

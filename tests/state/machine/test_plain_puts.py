@@ -11,11 +11,11 @@ from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.pb.varint import varint
-from raftkv.state.machine.plain_puts import COLUMNS_COMMANDS_MIN, PutResponses, plain_puts
+from raftkv.state.machine.plain_puts import MANY_COMMANDS, PutResponses, plain_puts
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from tests.state.machine.support import apply, delete, open_machine, put, txn
 
-MANY = COLUMNS_COMMANDS_MIN
+MANY = MANY_COMMANDS
 
 
 def read(data):
@@ -80,7 +80,7 @@ def random_batch(rng, sessions, sequences):
     """Return puts that are alike, as a client sends them, with a few exceptions."""
     session, lease, odd = rng.choice([0, *sessions]), rng.choice([0, 0, 1]), rng.choice([0, 0, 0.1])
     commands = []
-    for _ in range(rng.choice([1, 3, MANY, 3 * MANY])):
+    for _ in range(rng.choice([1, MANY, 2 * MANY, 5 * MANY])):
         value = b"" if rng.random() < odd else rng.randbytes(rng.choice([1, 200]))
         command = put(b"%d" % rng.randrange(20), value, lease=rng.choice([0, 1, 2]) if rng.random() < odd else lease)
         if owner := rng.choice([0, 99, *sessions]) if rng.random() < odd else session:
@@ -111,4 +111,4 @@ def test_plain_puts_have_the_same_results_and_state_as_in_a_batch_with_other_com
             assert all(together.records.sessions.find(one) == singly.records.sessions.find(one) for one in sessions)
 
         assert together.hash_kv() == singly.hash_kv()
-    assert 20 < applied_together < 60
+    assert 10 < applied_together < 60
