@@ -61,6 +61,16 @@ def test_an_error_at_any_disk_call_stops_the_node_and_loses_no_write(tmp_path: P
         fail_driver(tmp_path / f"{call}{number}", donated, call, number)
 
 
+@pytest.mark.parametrize(("call", "number"), [("fdatasync", 5), ("fdatasync", 11), ("pwrite64", 6), ("pwrite64", 12)])
+def test_a_node_starts_again_after_a_disk_error_in_its_first_start(tmp_path: Path, call: str, number: int) -> None:
+    require_strace()
+    with (
+        LocalCluster.create(tmp_path / "cluster", nodes=1, proxy=False, command=COMMAND, with_reaper=True) as cluster,
+        Traffic(list(cluster.endpoints.values()), writers=1, pause_s=0.0, timeout_s=20.0) as traffic,
+    ):
+        assert fail_node(cluster, traffic, call, number), f"{call} {number} was never reached"
+
+
 def test_a_single_node_acknowledges_no_write_that_its_disk_refused(tmp_path: Path) -> None:
     require_strace()
     with (

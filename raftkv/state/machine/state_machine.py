@@ -7,9 +7,10 @@ the commands that read and change keys.
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -53,7 +54,8 @@ from raftkv.version import LONG_KEYS
 
 _T = TypeVar("_T")
 
-
+CREATING_DIRECTORY = "creating"
+"""Subdirectory in which the first state is written. After a crash, the next start deletes it."""
 LARGE_ANSWER_BYTES = 64 * 1024
 """Reading a response of this size takes about 0.1 ms, and reading a megabyte about 2 ms."""
 CHANGED_SESSIONS_MAX = 2_500
@@ -128,25 +130,20 @@ class StateMachine:
         with disk_errors(f"cannot open {path}"):
             path.mkdir(parents=True, exist_ok=True)
             snapshot.discard_staged(path)
-        machine = StateMachine(path, limits or StoreLimits(), clock)
+            with suppress(FileNotFoundError):
+                shutil.rmtree(path / CREATING_DIRECTORY)
+        limits = limits or StoreLimits()
+        if create is not None and not (path / DATA_FILE).exists():
+            _create(path, create, limits)
+        machine = StateMachine(path, limits, clock)
         try:
-            machine._open(create)
+            if records.load(machine._store) is None:
+                raise DataDirError(f"{path} holds no state")
+            machine._load()
         except BaseException:
             machine._store.close()
             raise
         return machine
-
-    def _open(self, create: Bootstrap | None) -> None:
-        if records.load(self._store) is None:
-            if create is None:
-                raise DataDirError(f"{self._path} holds no state")
-            create.membership.check()
-            records.write_new(self._store, records.first(create))
-            self._store.commit()
-            with disk_errors(f"cannot create {self._path}"):
-                sync_directory(self._path)
-                sync_directory(self._path.parent)
-        self._load()
 
     def _load(self) -> None:
         """After a commit, a restart or an error, load the replicated records from the last LMDB commit."""
@@ -692,6 +689,23 @@ class StateMachine:
                 self.commit()
         finally:
             self._store.close()
+
+
+def _create(path: Path, bootstrap: Bootstrap, limits: StoreLimits) -> None:
+    """Create the first state. The data file gets its name only when it is complete, because a node that has a data file
+    never creates a state again.
+    """
+    bootstrap.membership.check()
+    creating = path / CREATING_DIRECTORY
+    with disk_errors(f"cannot create {path}"):
+        creating.mkdir()
+        with closing(Store(creating, map_bytes=limits.map_bytes)) as store:
+            records.write_new(store, records.first(bootstrap))
+            store.commit()
+        (creating / DATA_FILE).replace(path / DATA_FILE)
+        shutil.rmtree(creating)
+        sync_directory(path)
+        sync_directory(path.parent)
 
 
 def _guarded(pieces: Iterator[bytes]) -> Iterator[bytes]:
