@@ -5,6 +5,7 @@ matter here.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -25,6 +26,7 @@ from raftkv.server.services.batch_stream import (
 from raftkv.server.services.context import Context
 from raftkv.server.services.dispatch import Services
 from tests.server.gates import by_nobody, nobody_signs_in
+from tests.server.http2_client import speaking_http2
 from tests.support import eventually, free_port
 
 HOLD_S = 7.0
@@ -95,12 +97,12 @@ class Client:
 
 
 @asynccontextmanager
-async def serving(work: Work) -> AsyncIterator[tuple[Listener, BatchStreams, grpc.aio.Channel]]:
+async def serving(work: Work, address: str = "") -> AsyncIterator[tuple[Listener, BatchStreams, grpc.aio.Channel]]:
     """A server for batches without a node, and a channel to it."""
     node: Any = None
     batches = BatchStreams(work)
     rpcs = Services(node, {}, gate=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, hold_s=HOLD_S).rpcs
-    address = f"127.0.0.1:{free_port()}"
+    address = address or f"127.0.0.1:{free_port()}"
     listener = Listener([f"http://{address}"], flag="--test", rpcs=rpcs, message_bytes_max=REQUEST_BYTES_MAX)
     listener.bind()
     await listener.open()
@@ -218,6 +220,23 @@ async def test_the_number_of_batches_in_progress_on_a_stream_is_limited() -> Non
         numbers = {7} | {(await client.next()).number for _ in range(UNDER_WAY_MAX + 1)}
 
     assert numbers == set(range(UNDER_WAY_MAX + 2))
+
+
+async def test_a_client_that_reads_a_long_response_slowly_stays_connected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dispatch, "STALLED_S", 1.0)
+    work, address = Work(), f"127.0.0.1:{free_port()}"
+    work.answer_bytes, work.allowed = 2 << 20, {b"all"}
+
+    def read_slowly() -> list[str]:
+        with speaking_http2(address, window_bytes=65_535) as client:
+            client.ask_often(paths.BATCHES, store_pb2.NumberedRequest(number=1).SerializeToString(), 1)
+            while not client.statuses:
+                client.read()
+                time.sleep(0.05)  # A link of about 1 MB/s.
+            return list(client.statuses.values())
+
+    async with serving(work, address):
+        assert await asyncio.to_thread(read_slowly) == ["0"]
 
 
 async def test_a_client_that_never_reads_its_batch_responses_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
