@@ -23,6 +23,7 @@ from raftkv.client.values import (
 )
 from raftkv.errors import ConfigError
 from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb.varint import varint
 
 Key = str | bytes
 """A key: bytes, or text that is encoded as UTF-8."""
@@ -39,6 +40,9 @@ Sort = Literal["key", "version", "create_revision", "mod_revision", "value"]
 
 WHOLE_END: Final = b"\0"
 """Value of `range_end` that requests all keys from `key` to the last key of the store."""
+
+_KEY_AND_VALUE: Final = b"\x0a%b%b\x12%b%b"
+"""A PutRequest without options. Filling in this template takes half the time of creating a protobuf message."""
 
 _SORT_TARGETS: Final[dict[str, rpc_pb2.RangeRequest.SortTarget]] = {
     "key": rpc_pb2.RangeRequest.KEY,
@@ -174,8 +178,12 @@ def delete_request(
 
 def put(key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = False) -> Operation[PutResult]:
     """Store a value."""
-    request = put_request(key, value, lease=lease, previous=previous)
-    return Operation(kinds.PUT, request.SerializeToString(), put_result)
+    lease, key, value = whole("lease", lease), to_bytes(key), to_bytes(value, "value")
+    if lease or previous or not value:
+        request = put_request(key, value, lease=lease, previous=previous).SerializeToString()
+        return Operation(kinds.PUT, request, put_result)
+    request = _KEY_AND_VALUE % (varint(len(key)), key, varint(len(value)), value)
+    return Operation(kinds.PUT, request, _plain_put_result)
 
 
 def get(key: Key, *, revision: int = 0, serializable: bool = False) -> Operation[KeyValue | None]:
@@ -323,6 +331,10 @@ def put_result(response: rpc_pb2.PutResponse) -> PutResult:
     """Convert the response to a put."""
     previous = key_value(response.prev_kv) if response.HasField("prev_kv") else None
     return PutResult(response.header.revision, previous)
+
+
+def _plain_put_result(response: rpc_pb2.PutResponse) -> PutResult:
+    return PutResult(response.header.revision)
 
 
 def range_result(response: rpc_pb2.RangeResponse) -> RangeResult:

@@ -73,6 +73,13 @@ def test_keys_are_text_or_bytes_and_values_also_numbers() -> None:
         calls.get(None)  # type: ignore[arg-type]
 
 
+@pytest.mark.parametrize("size", [0, 1, 127, 128, 20_000])
+def test_a_put_without_options_is_a_valid_request(size: int) -> None:
+    text = b"%" * size
+
+    assert rpc_pb2.PutRequest.FromString(calls.put(text, text).request) == rpc_pb2.PutRequest(key=text, value=text)
+
+
 def test_only_transactions_without_writes_count_as_reads() -> None:
     """In a batch, every transaction would become a log entry."""
     read = TxnBuilder().when(KeyReference("a").exists).then(OPERATIONS.get("a")).otherwise(OPERATIONS.range())
