@@ -10,7 +10,6 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from raftkv.errors import STOPPED, Code, DeadlineExceeded, Outcome, RequestError, Unavailable, Unimplemented
@@ -77,22 +76,16 @@ class CallHeaders:
         self.refusal = None if self.rpc is not None else _unknown(path, rpcs)
         self.timeout_s: float | None = None
         self.encoding = b""
-        self._fields = fields
+        self.metadata: Metadata = ()
         try:
             for name, value in fields:
                 if name == b"grpc-timeout":
                     self.timeout_s = timeout_s(value)
                 elif name == b"grpc-encoding":
                     self.encoding = value
-                elif name.endswith(b"-bin"):
-                    _ = self.metadata  # Reject malformed metadata before the method runs.
+            self.metadata = metadata_of(fields)
         except RequestError as error:
             self.rpc, self.refusal = None, error
-
-    @cached_property
-    def metadata(self) -> Metadata:
-        """The client's metadata."""
-        return metadata_of(self._fields)
 
 
 def _unknown(path: str, rpcs: Mapping[str, Rpc]) -> RequestError:
@@ -123,12 +116,14 @@ class GrpcCall(Served):
         "_unread_bytes",
         "_untaken_bytes",
         "deadline",
+        "metadata",
     )
 
     def __init__(self, port: Http2Protocol, number: int, headers: CallHeaders) -> None:
         super().__init__(port.carrier, number)
         self._port = port
         self._headers = headers
+        self.metadata = headers.metadata
         self._buffer: bytes | bytearray = b""
         """The part of the request message that has arrived so far. This buffer is not used for methods that take a
         stream of requests.
@@ -173,10 +168,6 @@ class GrpcCall(Served):
             self.task = self._port.loop.create_task(self._serve(rpc.streaming, requests))
 
     # Interface for methods --------------------------------------------------------------------------------------------
-
-    @property
-    def metadata(self) -> Metadata:
-        return self._headers.metadata
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         """Send a response. Raises TimeoutError if the client reads nothing for `stalled_s` seconds.
