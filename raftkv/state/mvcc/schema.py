@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Sequence
+from functools import lru_cache
 from pathlib import Path
 
 from raftkv.errors import CorruptionError
@@ -62,8 +63,8 @@ SET_HASH_MASK = 2**64 - 1
 _SEAL = struct.Struct(">I")
 
 _KEY_TAG, _MOD_REVISION_TAG, _VALUE_TAG, _LEASE_TAG = b"\x0a", b"\x18", b"\x2a", b"\x30"
-_KEY_AND_COUNTERS = b"\x0a%b%b\x10%b\x18%b\x20%b"
-"""The fields `key`, `create_revision`, `mod_revision` and `version` of a KeyValue."""
+_KEY_VALUE = b"\x0a%b%b\x10%b\x18%b\x20%b%b%b"
+"""The fields `key`, `create_revision`, `mod_revision`, `version` and `value` of a KeyValue."""
 
 
 def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
@@ -71,10 +72,22 @@ def encode_key_value(key: bytes, create: int, mod: int, version: int, value: byt
 
     The result is the same as protobuf's, which takes twice as long.
     """
-    encoded = _KEY_AND_COUNTERS % (varint(len(key)), key, rare_varint(create), rare_varint(mod), varint(version))
-    if value:
-        encoded += _VALUE_TAG + varint(len(value)) + value
+    value_head = _value_head(len(value))
+    encoded = _KEY_VALUE % (
+        varint(len(key)),
+        key,
+        rare_varint(create),
+        rare_varint(mod),
+        varint(version),
+        value_head,
+        value,
+    )
     return encoded + _LEASE_TAG + varint(lease % 2**64) if lease else encoded
+
+
+@lru_cache(maxsize=4096)
+def _value_head(size: int) -> bytes:
+    return _VALUE_TAG + varint(size) if size else b""
 
 
 def encode_tombstones(keys: Sequence[bytes], mod: int) -> list[bytes]:
