@@ -35,6 +35,12 @@ from raftkv.pb import paths, rpc_pb2
 OPERATIONS: Final = ("put", "get", "event")
 WARM_UP_REQUESTS: Final = 50
 WAIT_S: Final = 30.0
+LEGEND: Final = """\
+Times are medians in microseconds since the caller sent the request; the heading has the time until the response or the
+event arrived. Each row has its own median, so steps that are close together can appear in another order than they ran.
+"runs the core" and "core done" enclose the time in which the event loop passes events to the Raft core and carries out
+its outputs. "encodes a record", "writes and syncs" and "synced" are steps of the log thread.
+A put is answered before it is applied. A get is confirmed by a quorum, so one follower has no steps."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -153,9 +159,12 @@ def table(result: dict[str, Any]) -> Iterator[str]:
     processes = sorted({row["process"] for row in result["rows"]}, key=lambda name: (name != result["leader"], name))
     titles = [f"{name} (leader)" if name == result["leader"] else name for name in processes]
     yield f"{result['operation']}: {result['us']:.0f} µs"
-    yield f"{'µs':>7}  " + "".join(f"{title:<24}" for title in titles).rstrip()
+    yield f"{'µs':>7} {'+µs':>5}  " + "".join(f"{title:<24}" for title in titles).rstrip()
+    before_us = 0.0
     for row in result["rows"]:
-        yield f"{row['us']:>7.0f}  " + " " * 24 * processes.index(row["process"]) + row["step"]
+        indent = " " * 24 * processes.index(row["process"])
+        yield f"{row['us']:>7.0f} {row['us'] - before_us:>5.0f}  {indent}{row['step']}"
+        before_us = row["us"]
 
 
 @click.command()
@@ -191,6 +200,7 @@ def main(operations: tuple[str, ...], count: int, pause_ms: float, as_json: bool
     note(f"kept in {measure.keep('timeline', result)}")
     click.echo(json.dumps(result) if as_json else described(result))
     if not as_json:
+        click.echo(f"\n{LEGEND}")
         for one in result["timelines"]:
             click.echo("\n" + "\n".join(table(one)))
 

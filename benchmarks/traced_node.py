@@ -21,9 +21,11 @@ from typing import Any, Final
 
 from raftkv.cli import main
 from raftkv.net.http2 import Connection
+from raftkv.net.http2.fields import RequestHead
 from raftkv.net.listeners.http2_protocol import Http2Protocol
 from raftkv.node.applier import ApplyQueue
 from raftkv.node.node import Node
+from raftkv.pb import paths
 from raftkv.state.machine import StateMachine
 from raftkv.storage.files import OsFileSystem
 from raftkv.storage.wal import Wal
@@ -39,7 +41,7 @@ Step = tuple[int, str]
 
 _steps: deque[Step] = deque(maxlen=STEPS_MAX)
 _names: dict[Connection, str] = {}
-"""Names of the other nodes by their connection."""
+"""Names of the other nodes and of the watcher, by their connection."""
 
 
 def record(what: str) -> None:
@@ -87,7 +89,13 @@ def _name_peer(link: PeerLink, stream: Any) -> None:
     _names[stream.carrier] = link.name
 
 
+def _name_watcher(_port: Http2Protocol, carrier: Connection, _number: int, head: RequestHead) -> None:
+    if head.path == paths.WATCH.encode():
+        _names[carrier] = "the watcher"
+
+
 def install() -> None:
+    _before(Http2Protocol, "_accept", _name_watcher)
     _before(PeerLink, "attach", _name_peer)
     for connection in (Http2Protocol, _Dialed):
         _before(connection, "data_received", lambda self, _: f"reads from {_peer_of(self)}")

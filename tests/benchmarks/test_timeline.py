@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from benchmarks.timeline import Row, timeline
+from benchmarks.timeline import Row, table, timeline
 
 
 def test_a_timeline_has_the_median_times_of_steps_that_most_requests_have() -> None:
@@ -17,3 +17,13 @@ def test_a_timeline_has_the_median_times_of_steps_that_most_requests_have() -> N
     rows = timeline(spans, {"n1": node})
 
     assert rows == [Row(us=1.5, process="n1", step="reads"), Row(us=4.0, process="n1", step="reads")]
+
+
+def test_the_table_has_the_leader_first_and_the_time_since_the_previous_step():
+    rows = [{"us": 40.0, "process": "n2", "step": "reads"}, {"us": 250.0, "process": "n1", "step": "syncs"}]
+
+    lines = list(table({"operation": "put", "leader": "n2", "us": 300.0, "rows": rows}))
+
+    assert lines[1].split() == ["µs", "+µs", "n2", "(leader)", "n1"]
+    assert lines[3].split() == ["250", "210", "syncs"]
+    assert lines[3].index("syncs") == lines[1].index("n1")
