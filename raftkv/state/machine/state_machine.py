@@ -138,7 +138,9 @@ class StateMachine:
         machine = StateMachine(path, limits, clock)
         try:
             if records.load(machine._store) is None:
-                raise DataDirError(f"{path} holds no state")
+                if create is None:
+                    raise DataDirError(f"{path} holds no state")
+                _write_first(machine._store, create)  # An earlier version has left an unfinished data file.
             machine._load()
         except BaseException:
             machine._store.close()
@@ -695,17 +697,21 @@ def _create(path: Path, bootstrap: Bootstrap, limits: StoreLimits) -> None:
     """Create the first state. The data file gets its name only when it is complete, because a node that has a data file
     never creates a state again.
     """
-    bootstrap.membership.check()
     creating = path / CREATING_DIRECTORY
     with disk_errors(f"cannot create {path}"):
         creating.mkdir()
         with closing(Store(creating, map_bytes=limits.map_bytes)) as store:
-            records.write_new(store, records.first(bootstrap))
-            store.commit()
+            _write_first(store, bootstrap)
         (creating / DATA_FILE).replace(path / DATA_FILE)
         shutil.rmtree(creating)
         sync_directory(path)
         sync_directory(path.parent)
+
+
+def _write_first(store: Store, bootstrap: Bootstrap) -> None:
+    bootstrap.membership.check()
+    records.write_new(store, records.first(bootstrap))
+    store.commit()
 
 
 def _guarded(pieces: Iterator[bytes]) -> Iterator[bytes]:
