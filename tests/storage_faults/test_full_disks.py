@@ -38,6 +38,8 @@ def put_large_values(cluster: LocalCluster, names: list[str]) -> None:
             client.put(f"large/{number}", os.urandom(VALUE_BYTES))
         for number in range(300):  # Enough entries to compact the log.
             client.put("small", b"%d" % number)
+        for name in names:  # A hash commits the state, and only then does a node compact its log.
+            client.hash_kv(endpoint=cluster.endpoint(name))
 
 
 def put_until_ended(cluster: LocalCluster, name: str) -> None:
