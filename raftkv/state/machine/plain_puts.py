@@ -23,6 +23,8 @@ from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
 MANY_COMMANDS: Final = 8
 """From this number of commands on, handling a batch as lists is faster than handling each command."""
+COLUMNS_COMMAND_BYTES_MAX: Final = 4096
+"""If the commands are larger than this on average, parsing a batch again as columns takes longer than it saves."""
 
 _put_fields: Final = attrgetter("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
 _session_fields: Final = attrgetter("session", "sequence", "settled_below")
@@ -61,8 +63,9 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     Returns None if the batch contains any other command, or a put that the batch itself has already settled.
     """
     commands = batch.commands
+    has_many_small = len(commands) >= MANY_COMMANDS and len(data) <= len(commands) * COLUMNS_COMMAND_BYTES_MAX
     # If `data` is longer than necessary, a command might contain a field twice, which would shift the columns.
-    if len(commands) >= MANY_COMMANDS and batch.ByteSize() == len(data):
+    if has_many_small and batch.ByteSize() == len(data):
         columns = store_pb2.CommandColumns.FromString(data).commands
         if len(columns.put.key) != len(commands):
             return None
