@@ -45,6 +45,7 @@ def lose(cluster: LocalCluster, rng: random.Random, what: str) -> None:
     for name in emptied:
         shutil.rmtree(cluster.data_path(name))
     cluster.start(killed, wait=False)
+    cluster.wait_ready()  # Until an emptied node has returned as a learner, its former member still counts as a voter.
     wait_until(
         lambda: len(members(cluster)) == 5 and len(voters(cluster)) == 3,
         f"{what}: three of five members vote",
