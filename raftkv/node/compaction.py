@@ -9,6 +9,8 @@ from raftkv.raft.types import Entry
 
 STEP_ENTRIES_MIN = 256
 """Minimum number of entries to compact at once, because each compaction writes a record to the log."""
+STEPS_PER_LOG = 8
+"""Fewer entries are compacted at once if their size is at least the retained size divided by this number."""
 
 
 class LogRetention:
@@ -25,6 +27,11 @@ class LogRetention:
             size = entry.size
             self._sizes.append((entry.index, size))
             self._bytes += size
+
+    @property
+    def is_too_large(self) -> bool:
+        """Whether the entries exceed the retained size by a whole step, so that they should be compacted now."""
+        return self._bytes - self._bytes_retained >= self._bytes_retained // STEPS_PER_LOG
 
     def reset(self) -> None:
         """Clear the recorded sizes of the log entries, because a snapshot has replaced the log."""
@@ -52,7 +59,7 @@ class LogRetention:
                 break
             index = entry_index
             count, size, dropped = count - 1, size - entry_size, dropped + 1
-        if dropped < STEP_ENTRIES_MIN and self._bytes - size < self._bytes_retained // 8:
+        if dropped < STEP_ENTRIES_MIN and self._bytes - size < self._bytes_retained // STEPS_PER_LOG:
             return 0
         for _ in range(dropped):
             self._sizes.popleft()

@@ -140,6 +140,8 @@ class Node:
         self._hashes = Hashes(self._prepare_hash, failed=lambda error: self.inbox.post(Failed(error)))
         self._leases = LeaseClock(raft, tick_ms=1000 * config.tick_s)
         self._apply_queued_index = raft.applied_index
+        self._durable_index = 0
+        """Index of the last entry whose effect is known to be on the state machine's disk."""
         self._has_stopped = False
 
     def start(self, *, log_writer: LogPort, transport: TransportPort, applier: ApplierPort, snapshot_dir: Path) -> None:
@@ -407,6 +409,8 @@ class Node:
                 self._requests.applied(batches)
                 if members_changed:
                     self._look_at_members()
+                if self._retention.is_too_large:
+                    self._compact_log()
             case Committing(acknowledge):
                 acknowledge()
             case AnsweredEarly(batches):
@@ -416,8 +420,8 @@ class Node:
             case ApplierIdle(hand_over):
                 hand_over()
             case Durable(index, bytes_on_disk, bytes_in_use):
-                self.bytes_on_disk, self.bytes_in_use = bytes_on_disk, bytes_in_use
-                self._compact_log(index)
+                self._durable_index, self.bytes_on_disk, self.bytes_in_use = index, bytes_on_disk, bytes_in_use
+                self._compact_log()
             case PeerConnected(node):
                 self.flight.peer_connected(node)
                 self._raft.peer_connected(node)
@@ -556,9 +560,9 @@ class Node:
         everybody = [*self.members, *self._pending_members.beside(self.members)]
         self._transport.set_peers([member for member in everybody if member.ID != self._raft.node_id])
 
-    def _compact_log(self, durable_index: int) -> None:
+    def _compact_log(self) -> None:
         index = self._retention.compactable(
-            durable_index, at_most=self._snapshots.oldest_index_in_use, snapshot_bytes=self.bytes_on_disk
+            self._durable_index, at_most=self._snapshots.oldest_index_in_use, snapshot_bytes=self.bytes_on_disk
         )
         if index >= self._raft.first_index and not self._saves.is_holding:
             term = self._raft.term_at(index)

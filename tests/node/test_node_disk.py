@@ -283,6 +283,22 @@ async def test_the_log_is_compacted_up_to_the_durable_state(tmp_path: Path) -> N
         assert only.log.compactions[0].membership == only.raft.membership
 
 
+async def test_durable_entries_are_compacted_between_two_commits(tmp_path: Path) -> None:
+    config = NodeConfig(tick_s=STILL.tick_s, log_bytes_retained=8 * 1024)
+    async with member(tmp_path, config=config) as only:
+        for _ in range(20):
+            await only.put(b"key", bytes(1024))
+        only.applier.commit()
+        await settled()
+        durable_index = only.raft.last_index
+
+        for _ in range(20):
+            await only.put(b"key", bytes(1024))
+        await only.node.read(lambda _: None, timeout_s=1)
+
+        assert only.raft.first_index == durable_index + 1
+
+
 async def test_a_follower_behind_the_log_catches_up_by_a_snapshot(tmp_path: Path) -> None:
     async with cluster(tmp_path, config=SMALL_LOG) as members:
         leader, late = members[1], members[3]
