@@ -16,11 +16,8 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from raftkv.client.asynchronous import AsyncClient
-from raftkv.client.transport.login import login_of
-from raftkv.client.values import Member
 from raftkv.config import ServerConfig
 from raftkv.errors import (
     LEARNER_NOT_READY,
@@ -38,6 +35,10 @@ from raftkv.net.client_tls import ClientTls, tls_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.listeners.ports import bound_sockets
 from raftkv.node import Node
+
+if TYPE_CHECKING:
+    from raftkv.client.asynchronous import AsyncClient
+    from raftkv.client.values import Member
 
 log = logging.getLogger("raftkv.server")
 
@@ -75,7 +76,8 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
         RequestError: the cluster rejects this node, or no member answers in time.
     """
     loop = asyncio.get_running_loop()
-    end, told, members = loop.time() + JOIN_S, "", tuple[Member, ...]()
+    end, told = loop.time() + JOIN_S, ""
+    members: Sequence[Member] = ()
     async with client_to_join(config, join) as client:
         while True:
             try:
@@ -196,6 +198,10 @@ def client_to_join(config: ServerConfig, join: str) -> AsyncClient:
     """Create a client for the cluster that this node joins. The argument `join` contains the client URLs of the
     cluster. The client uses the certificates of this node.
     """
+    # The client library takes 4 MiB of memory, and only a node that joins needs it.
+    from raftkv.client.asynchronous import AsyncClient
+    from raftkv.client.transport.login import login_of
+
     tls = _tls(config)
     endpoints = _endpoints(join, tls=tls is not None)
     return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login_of(None, None, with_environment=True))

@@ -57,6 +57,15 @@ def test_a_command_imports_only_what_it_needs(arguments: list[str], unwanted: se
     assert done.stdout.splitlines()[-1].split() == ["IMPORTED"], done
 
 
+def test_a_node_imports_neither_the_client_nor_cryptography_by_default() -> None:
+    done = run_python(
+        "import sys, raftkv.cli.node_config, raftkv.cli.node_process\n"
+        "print('IMPORTED', *sorted(set(sys.modules) & {'raftkv.client', 'cryptography'}))"
+    )
+
+    assert done.stdout.split() == ["IMPORTED"], done
+
+
 @pytest.mark.parametrize(
     ("missing", "arguments", "expected"),
     [

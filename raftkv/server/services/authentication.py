@@ -22,7 +22,6 @@ from raftkv.net.listeners.rpc import PendingCall
 from raftkv.node import Node
 from raftkv.server.audit import AuditLog
 from raftkv.server.services.access import PREDEFINED_ROLES, Access
-from raftkv.server.services.jwt import JsonWebTokens, tokens_of
 from raftkv.server.services.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens, UserFreshness
 from raftkv.state.auth import NOBODY, Caller, UserTable
 from raftkv.state.auth.caller import ALWAYS_VALID, STRANGER
@@ -32,6 +31,7 @@ from raftkv.state.machine import StateMachine
 
 if TYPE_CHECKING:
     from raftkv.net.listeners.exchange import Identity
+    from raftkv.server.services.jwt import JsonWebTokens
 
 _BEARER: Final = "Bearer "
 DIGESTS_KEPT_MAX: Final = 10_000
@@ -245,9 +245,15 @@ def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
         tokens=lambda: machine.tokens,
         token_ttl_s=config.auth_token_ttl_s,
         takes_certificates=config.tls.client_cert_auth,
-        jwt=tokens_of(config.auth_token),
+        jwt=None if config.auth_token == "simple" else _signed_tokens(config.auth_token),  # noqa: S105 - a kind of token
         audit=AuditLog(config.audit_log) if config.audit_log else None,
     )
+
+
+def _signed_tokens(flag: str) -> JsonWebTokens | None:
+    from raftkv.server.services.jwt import tokens_of  # The package `cryptography` takes 3 MiB of memory.
+
+    return tokens_of(flag)
 
 
 def token_in(metadata: Metadata) -> str:
