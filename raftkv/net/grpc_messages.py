@@ -34,13 +34,15 @@ _TIMEOUT = re.compile(rb"([0-9]{1,8})([HMSmun])")
 _TIMEOUT_UNITS_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _WINDOW_BITS = {b"gzip": 16 + zlib.MAX_WBITS, b"deflate": zlib.MAX_WBITS}
 ENCODINGS: Final = b"identity,deflate,gzip"
+NO_MESSAGE: Final = "grpc: the call has no message"
 NOT_COMPRESSED: Final = "grpc: compressed flag set with identity or empty encoding"
 _UNSAFE = re.compile(rb"[^ -$&-~]|^ | $")
 """Pattern for the characters that gRPC percent-encodes in the text of a status. A space at the start or end of the text
 is also encoded, because HTTP/2 forbids spaces around a header value.
 """
 _TRANSPORT_FIELDS = frozenset(
-    (b"te", b"content-type", b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding", b"accept-encoding")
+    {b"te", b"content-type", b"content-length", b"accept-encoding", b"user-agent"}
+    | {b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
 
 
@@ -110,6 +112,23 @@ class Messages:
             self._held.append(piece[position:])
             self._held_bytes = end - position
         return found
+
+
+def first_message(body: bytes | bytearray, encoding: bytes, size_max: int) -> bytes:
+    """Return the first gRPC message of a complete body, decompressed if necessary.
+
+    Raises:
+        RequestError: the message is incomplete, too large, or cannot be decompressed.
+    """
+    if len(body) < PREFIX_BYTES:
+        raise RequestError(NO_MESSAGE, code=Code.INTERNAL)
+    is_compressed, size = prefix.unpack_from(body)
+    if size > size_max:
+        raise TooLarge(size, size_max)
+    message = bytes(body[PREFIX_BYTES : PREFIX_BYTES + size])
+    if len(message) < size:
+        raise RequestError(NO_MESSAGE, code=Code.INTERNAL)
+    return decompressed(message, encoding, size_max) if is_compressed else message
 
 
 def framed(message: bytes) -> bytes:

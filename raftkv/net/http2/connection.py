@@ -39,7 +39,7 @@ from raftkv.net.http2.errors import (
     TooMuch,
 )
 from raftkv.net.http2.fields import RequestHead, check_trailers, request_head, response_head
-from raftkv.net.http2.frames import HEAD_BYTES, PREFACE, Limits, Setting
+from raftkv.net.http2.frames import HEAD_BYTES, PREFACE, Envelope, Limits, Setting
 from raftkv.net.http2.hpack import NO_TABLE, TABLE_BYTES_MAX, Decoder, Fields
 from raftkv.net.http2.stream import Stream
 
@@ -81,6 +81,7 @@ class Connection:
             have ended.
 
     Attributes:
+        write_last: function that sends a complete response if no other request is open; by default `write`.
         streams: open streams by identifier.
         peer_stream_window: initial flow-control window of a stream in bytes, as set by the peer. If the peer changes
             this value, the windows of open streams change, too.
@@ -91,10 +92,49 @@ class Connection:
         is_going_away: whether a client can begin no more requests on this connection.
     """
 
+    # Without slots, CPython finds the attributes and methods of an object with more than 30 attributes more slowly.
+    __slots__ = (
+        "_accept",
+        "_block",
+        "_decoder",
+        "_has_more_room",
+        "_has_wider_windows",
+        "_held",
+        "_held_bytes",
+        "_is_greeted",
+        "_is_paused",
+        "_is_refusing",
+        "_last_fields",
+        "_last_head",
+        "_last_left",
+        "_last_stream",
+        "_limits",
+        "_needed_bytes",
+        "_on_done",
+        "_owes_table_size",
+        "_peer_frame_bytes",
+        "_peer_table_bytes",
+        "_receive_window",
+        "_replies_unread",
+        "_send_window",
+        "_skipped",
+        "_waiting",
+        "has_settings",
+        "is_going_away",
+        "peer_stream_window",
+        "peer_streams_max",
+        "signs_of_life",
+        "stream_window",
+        "streams",
+        "unsent_bytes",
+        "write",
+        "write_last",
+    )
+
     def __init__(
         self, write: Callable[[bytes], None], accept: Accept | None, limits: Limits, *, on_done: Callable[[], None]
     ) -> None:
-        self.write = write
+        self.write = self.write_last = write
         self.streams: dict[int, Stream] = {}
         self.stream_window = limits.stream_window_bytes
         self.peer_stream_window = frames.WINDOW_DEFAULT
@@ -262,20 +302,17 @@ class Connection:
         stream.receive_window -= size
         if stream.receive_window < 0:
             raise FlowControlError(f"more data than the window of stream {number}")
-        is_last = False
-        if flags:
-            is_last = bool(flags & frames.END_STREAM)
-            if flags & frames.PADDED:
-                payload = frames.unpadded(frames.PADDED, payload)
-                stream.taken(size - len(payload))
+        if flags & frames.PADDED:
+            payload = frames.unpadded(frames.PADDED, payload)
+            stream.taken(size - len(payload))
+        is_last = flags & frames.END_STREAM != 0
         due = stream.content_due
         if due is not None:
             stream.content_due = due = due - len(payload)
             if due and (is_last or due < 0):
                 self._break(number, StreamError("the length of the body contradicts its headers"))
                 return
-        if is_last:
-            stream.is_ended_by_peer = True
+        stream.is_ended_by_peer = is_last
         stream.received(payload, is_last)
 
     def _widen_window(self) -> None:
@@ -293,11 +330,11 @@ class Connection:
             self._break(number, StreamError("data after the end of a stream", ErrorCode.STREAM_CLOSED))
 
     def _headers(self, number: int, flags: int, payload: bytes) -> None:
-        if flags & (frames.PADDED | frames.PRIORITIZED):
+        if flags != frames.END_HEADERS:
             payload = frames.unpadded(flags, payload)
-        if not flags & frames.END_HEADERS:
-            self._block = (number, flags & frames.END_STREAM, [payload])
-            return
+            if not flags & frames.END_HEADERS:
+                self._block = (number, flags & frames.END_STREAM, [payload])
+                return
         fields = self._decoder.decode(payload)  # Always decode headers, because later header blocks depend on them.
         if not number & 1:
             raise ProtocolError(f"headers on stream {number}: a client's stream has an odd number")
@@ -564,7 +601,7 @@ class Connection:
         """Send a ping."""
         self.write(frames.frame(frames.PING, 0, 0, b"anybody?"))
 
-    def answer(self, stream: Stream, headers: bytes, body: bytes, trailers: bytes) -> None:
+    def answer(self, stream: Stream, envelope: Envelope, body: bytes) -> None:
         """Send a complete response, usually in one write."""
         size = len(body)
         if (
@@ -573,26 +610,14 @@ class Connection:
             or size > self._peer_frame_bytes
             or self._is_paused
             or self._owes_table_size
-            or len(headers) + len(trailers) > 0xFF
         ):
-            self.begin(stream, headers)
+            self.begin(stream, envelope.headers)
             self.send(stream, body)
-            self.end(stream, trailers)
+            self.end(stream, envelope.trailers)
             return
         self._send_window -= size
-        number, pack = stream.number, frames.head.pack
-        self.write(
-            b"".join(
-                (
-                    pack(0, len(headers), frames.HEADERS, frames.END_HEADERS, number),
-                    headers,
-                    pack(size >> 8, size & 0xFF, frames.DATA, 0, number),
-                    body,
-                    pack(0, len(trailers), frames.HEADERS, frames.END_HEADERS | frames.END_STREAM, number),
-                    trailers,
-                )
-            )
-        )
+        write = self.write_last if len(self.streams) == 1 else self.write
+        write(envelope.around(stream.number, body))
         self._over(stream)
 
     def begin(self, stream: Stream, headers: bytes) -> None:
@@ -729,9 +754,9 @@ class Connection:
         ignores the rest of the request. A client that has sent its complete request still waits for the response.
         """
         stream.is_ended_by_us = True
-        if self._accept is None and not stream.is_ended_by_peer:
-            return
         if not stream.is_ended_by_peer:
+            if self._accept is None:
+                return
             self.write(frames.reset(stream.number, ErrorCode.NO_ERROR))
             self._last_left = max(self._last_left, stream.number)
         self._forget(stream)

@@ -40,6 +40,10 @@ PRIORITIZED: Final = 0x20
 
 head = Struct(">HBBBI")
 """Header of a frame, with the payload's length in two parts, the type, the flags and the stream identifier."""
+_BEFORE_STREAM_BYTES: Final = 5
+"""Size of the fields that precede the stream identifier in the header of a frame."""
+_data_head = Struct(">IxI")
+"""Header of a DATA frame without flags, with the payload's length times 256, and the stream identifier."""
 setting = Struct(">HI")
 number = Struct(">I")
 two_numbers = Struct(">II")
@@ -124,6 +128,25 @@ def headers(stream: int, block: bytes, flags: int, frame_bytes_max: int) -> byte
             frame(CONTINUATION, END_HEADERS, stream, last),
         )
     )
+
+
+class Envelope:
+    """The encoded headers and trailers that many responses have in common. Each must fit into a frame of the default size."""
+
+    __slots__ = ("_after", "_before", "headers", "trailers")
+
+    def __init__(self, headers: bytes, trailers: bytes) -> None:
+        assert max(len(headers), len(trailers)) <= PAYLOAD_BYTES_DEFAULT, f"{len(headers)} and {len(trailers)} bytes"
+        self.headers = headers
+        self.trailers = trailers
+        self._before = frame(HEADERS, END_HEADERS, 0, headers)[:_BEFORE_STREAM_BYTES]
+        self._after = frame(HEADERS, END_HEADERS | END_STREAM, 0, trailers)[:_BEFORE_STREAM_BYTES]
+
+    def around(self, stream: int, body: bytes) -> bytes:
+        """Encode a whole response as three frames: the headers, the body and the trailers."""
+        name = number.pack(stream)
+        data_head = _data_head.pack(len(body) << 8, stream)
+        return b"".join((self._before, name, self.headers, data_head, body, self._after, name, self.trailers))
 
 
 def unpadded(flags: int, payload: bytes) -> bytes:

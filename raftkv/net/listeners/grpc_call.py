@@ -8,20 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from raftkv.errors import STOPPED, Code, DeadlineExceeded, Outcome, RequestError, Unavailable, Unimplemented
+from raftkv.errors import STOPPED, DeadlineExceeded, Outcome, RequestError, Unavailable, Unimplemented
 from raftkv.net.grpc_messages import (
     HEADERS,
     PREFIX_BYTES,
     TRAILERS_OK,
-    Compressed,
-    Messages,
     Metadata,
     TooLarge,
-    decompressed,
+    first_message,
     framed,
     metadata_of,
     prefix,
@@ -29,8 +26,10 @@ from raftkv.net.grpc_messages import (
     trailers,
 )
 from raftkv.net.http2 import ErrorCode
+from raftkv.net.http2.frames import Envelope
 from raftkv.net.http2.hpack import Fields
 from raftkv.net.listeners.call import Call, Response
+from raftkv.net.listeners.request_stream import RequestStream
 from raftkv.net.listeners.rpc import Rpc, failed_to_answer
 from raftkv.net.listeners.served import Served
 
@@ -42,7 +41,6 @@ T = TypeVar("T")
 log = logging.getLogger("raftkv.server")
 
 DEADLINE_EXCEEDED: Final = "context deadline exceeded"
-NO_MESSAGE: Final = "grpc: the call has no message"
 NO_GRPC: Final = "this port serves plain HTTP, no gRPC"
 UNREAD_BYTES_MAX: Final = 4 << 20
 """Maximum total size, in bytes, of the responses to unary calls that the client of one connection has not read yet.
@@ -53,6 +51,7 @@ STALLED_S: Final = 30.0
 """If a client reads nothing of a long response to a unary call for this number of seconds, the server ends the call. TCP
 does not detect such a client, because the client's host acknowledges the data.
 """
+_OK: Final = Envelope(HEADERS, TRAILERS_OK)
 
 
 async def _given(response: list[bytes], _call: Call) -> Response:
@@ -68,6 +67,7 @@ class CallHeaders:
 
     Attributes:
         rpc: the called method, or None if the call is rejected with the error in `refusal`.
+        takes_stream: whether the method takes a stream of requests.
     """
 
     def __init__(self, path: str, fields: Fields, rpcs: Mapping[str, Rpc], *, message_bytes_max: int) -> None:
@@ -86,6 +86,7 @@ class CallHeaders:
             self.metadata = metadata_of(fields)
         except RequestError as error:
             self.rpc, self.refusal = None, error
+        self.takes_stream = self.rpc is not None and self.rpc.streaming is not None
 
 
 def _unknown(path: str, rpcs: Mapping[str, Rpc]) -> RequestError:
@@ -108,13 +109,10 @@ class GrpcCall(Served):
         "_has_started",
         "_headers",
         "_is_gathered",
-        "_messages",
-        "_news",
         "_requests",
         "_room",
         "_timer",
         "_unread_bytes",
-        "_untaken_bytes",
         "deadline",
         "metadata",
     )
@@ -125,14 +123,10 @@ class GrpcCall(Served):
         self._headers = headers
         self.metadata = headers.metadata
         self._buffer: bytes | bytearray = b""
-        """The part of the request message that has arrived so far. This buffer is not used for methods that take a
-        stream of requests.
-        """
-        self._messages: Messages | None = None
-        self._requests: deque[bytes] | None = None
-        """Received requests that the method has not read yet, if the method takes a stream of requests."""
-        self._untaken_bytes = 0
-        self._news: asyncio.Future[None] | None = None
+        """The part of the request that has arrived so far, if the method takes one request."""
+        self._requests: RequestStream | None = None
+        self._is_gathered = False
+        """Whether `Rpc.gathered` executes the only request of a stream of requests."""
         self._room: asyncio.Future[None] | None = None
         self._has_started = False
         self._unread_bytes = 0
@@ -143,29 +137,13 @@ class GrpcCall(Served):
         if headers.timeout_s is not None:
             self.deadline = port.loop.time() + headers.timeout_s
             self._timer = port.loop.call_at(self.deadline, self._expire)
-        rpc = headers.rpc
-        self._is_gathered = False
-        """Whether `Rpc.gathered` executes the request of this call. `Rpc.gathered` is a handler that executes many
-        requests in one batch.
-        """
-        if rpc is not None and rpc.streaming is not None:
-            if rpc.gathered is None:
+        if headers.rpc is None:  # Reject the call at once: the client might wait for a response before it sends more.
+            port.loop.call_soon(self.begin)
+        elif headers.takes_stream:
+            if headers.rpc.gathered is None:
                 self._begin_stream()
             else:  # If a single request arrives with the headers, `gathered` can execute it before the task begins.
                 port.loop.call_soon(self._begin_stream)
-        elif rpc is None:  # Reject the call at once, because the client might wait for a response before it sends more.
-            port.loop.call_soon(self.begin)
-
-    def _begin_stream(self) -> None:
-        """Start a method that takes a stream of requests, unless the call has already been handled."""
-        rpc = self._headers.rpc
-        assert rpc is not None, "no method"
-        assert rpc.streaming is not None, f"{rpc.method.path} takes one request"
-        if self._requests is None and not (self._is_gathered or self.is_over or self.last_fields is not None):
-            self._requests = deque()
-            self._messages = Messages(self._headers.message_bytes_max, may_be_compressed=True)
-            requests = self._each_request(self._requests)
-            self.task = self._port.loop.create_task(self._serve(rpc.streaming, requests))
 
     # Interface for methods --------------------------------------------------------------------------------------------
 
@@ -191,34 +169,15 @@ class GrpcCall(Served):
     # Events of the connection -----------------------------------------------------------------------------------------
 
     def received(self, piece: bytes, is_last: bool) -> None:
-        rpc = self._headers.rpc
-        if rpc is not None and rpc.streaming is not None:
-            if self._requests is None:
-                if is_last and rpc.gathered is not None and self._is_whole(piece):
-                    self._is_gathered = rpc.gathered(piece[PREFIX_BYTES:], self)
-                    if self._is_gathered:
-                        return
-                self._begin_stream()
-            if self._requests is not None:
-                self._receive_more(self._requests, piece)
-            return
-        if self.task is not None or self.last_fields is not None:
-            return  # The call was rejected before its request had arrived completely.
-        if not self._buffer:
-            self._buffer = piece  # The first received data is usually the whole request.
-        else:
-            if isinstance(self._buffer, bytes):
-                self._buffer = bytearray(self._buffer)
+        if self._headers.takes_stream:
+            self._receive_more(piece, is_last)
+        elif self.task is not None or self.last_fields is not None:
+            pass  # The call was rejected before its request had arrived completely.
+        elif is_last:
             self._buffer += piece
-        if is_last:
             self._port.begin(self)
-            return
-        self.taken(len(piece))
-        if len(self._buffer) >= PREFIX_BYTES:
-            try:
-                self._check_size()
-            except RequestError as error:
-                self.fail(error)
+        else:
+            self._collect(piece)
 
     def lost(self) -> None:
         self._cancel()
@@ -232,16 +191,28 @@ class GrpcCall(Served):
 
     # One request. -----------------------------------------------------------------------------------------------------
 
+    def _collect(self, piece: bytes) -> None:
+        """Keep a part of the request, and reject the call as soon as the request is known to be too large."""
+        if not self._buffer:
+            self._buffer = bytearray()
+        self._buffer += piece
+        self.taken(len(piece))
+        if len(self._buffer) >= PREFIX_BYTES:
+            _, size = prefix.unpack_from(self._buffer)
+            if size > self._headers.message_bytes_max:
+                self.fail(TooLarge(size, self._headers.message_bytes_max))
+
     def begin(self) -> None:
         """Execute the call, because its request has arrived completely."""
         if self.is_over or self.last_fields is not None:
             return
-        headers, rpc = self._headers, self._headers.rpc
+        headers = self._headers
+        rpc = headers.rpc
         try:
             if rpc is None:
                 assert headers.refusal is not None, "neither a method nor a reason"
                 raise headers.refusal
-            message = self._first_message()
+            message = first_message(self._buffer, headers.encoding, headers.message_bytes_max)
         except RequestError as error:
             self.fail(error)
             return
@@ -252,38 +223,6 @@ class GrpcCall(Served):
         assert serve is not None, f"{rpc.method.path} is served in no way"
         self.task = self._port.loop.create_task(self._serve(serve, message))
 
-    def _first_message(self) -> bytes:
-        if len(self._buffer) < PREFIX_BYTES:
-            raise RequestError(NO_MESSAGE, code=Code.INTERNAL)
-        is_compressed, size = self._check_size()
-        message = bytes(self._buffer[PREFIX_BYTES : PREFIX_BYTES + size])
-        if len(message) < size:
-            raise RequestError(NO_MESSAGE, code=Code.INTERNAL)
-        if is_compressed:
-            return self._decompressed(message)
-        return message
-
-    def _is_whole(self, piece: bytes) -> bool:
-        """Return whether the received data consists of exactly one gRPC message, which is uncompressed and not too
-        large.
-        """
-        if len(piece) < PREFIX_BYTES:
-            return False
-        is_compressed, size = prefix.unpack_from(piece)
-        return not is_compressed and size == len(piece) - PREFIX_BYTES <= self._headers.message_bytes_max
-
-    def _decompressed(self, message: bytes) -> bytes:
-        return decompressed(message, self._headers.encoding, self._headers.message_bytes_max)
-
-    def _check_size(self) -> tuple[int, int]:
-        """Read the prefix of the next gRPC message, and return whether the message is compressed, and its size in
-        bytes. Raises TooLarge.
-        """
-        is_compressed, size = prefix.unpack_from(self._buffer)
-        if size > self._headers.message_bytes_max:
-            raise TooLarge(size, self._headers.message_bytes_max)
-        return is_compressed, size
-
     def answer(self, response: Response) -> None:
         """Respond to a unary call, unless it has ended."""
         if self._timer is not None:
@@ -293,7 +232,7 @@ class GrpcCall(Served):
         if isinstance(response, list):
             self.task = self._port.loop.create_task(self._serve(_given, response))
         else:
-            self.carrier.answer(self, HEADERS, framed(response), TRAILERS_OK)
+            self.carrier.answer(self, _OK, framed(response))
             if self.unsent is not None:
                 self._unread_bytes = len(self.unsent)
                 self._port.unread(self._unread_bytes)
@@ -343,34 +282,36 @@ class GrpcCall(Served):
 
     # A stream of requests. --------------------------------------------------------------------------------------------
 
-    def _receive_more(self, requests: deque[bytes], piece: bytes) -> None:
-        if piece:
-            assert self._messages is not None, "a stream of requests that nobody cuts into messages"
+    def _begin_stream(self) -> None:
+        """Start a method that takes a stream of requests, unless the call has already been handled."""
+        headers = self._headers
+        assert headers.rpc is not None, "no method"
+        assert headers.rpc.streaming is not None, f"{headers.rpc.method.path} takes one request"
+        if self._requests is None and not (self._is_gathered or self.is_over or self.last_fields is not None):
+            self._requests = RequestStream(message_bytes_max=headers.message_bytes_max, encoding=headers.encoding)
+            self.task = self._port.loop.create_task(self._serve(headers.rpc.streaming, self._requests.each(self)))
+
+    def _receive_more(self, piece: bytes, is_last: bool) -> None:
+        if self._requests is None:
+            rpc = self._headers.rpc
+            if is_last and rpc is not None and rpc.gathered is not None and self._is_whole(piece):
+                self._is_gathered = rpc.gathered(piece[PREFIX_BYTES:], self)
+            self._begin_stream()
+        if self._requests is not None:
             try:
-                requests += self._messages.cut(piece)
+                self._requests.add(self, piece)
             except RequestError as error:
                 self.fail(error)
                 self._cancel()
-                return
-            if requests:
-                self._untaken_bytes += len(piece)
-            else:
-                self.taken(len(piece))
-        if self._news is not None and not self._news.done():
-            self._news.set_result(None)
 
-    async def _each_request(self, requests: deque[bytes]) -> AsyncIterator[bytes]:
-        while True:
-            while requests:
-                request = requests.popleft()
-                yield self._decompressed(request) if isinstance(request, Compressed) else request
-            if self._untaken_bytes:
-                untaken, self._untaken_bytes = self._untaken_bytes, 0
-                self.taken(untaken)
-            if self.is_ended_by_peer:
-                return
-            self._news = self._port.loop.create_future()
-            await self._news
+    def _is_whole(self, piece: bytes) -> bool:
+        """Return whether the received data consists of exactly one gRPC message, which is uncompressed and not too
+        large.
+        """
+        if len(piece) < PREFIX_BYTES:
+            return False
+        is_compressed, size = prefix.unpack_from(piece)
+        return not is_compressed and size == len(piece) - PREFIX_BYTES <= self._headers.message_bytes_max
 
     async def _serve(self, serve: Callable[[T, Call], Awaitable[Response | None]], request: T) -> None:
         """Run an RPC method. If the method is unary, its result is sent as the response. If the method is not unary, it

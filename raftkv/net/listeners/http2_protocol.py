@@ -95,6 +95,7 @@ class Http2Protocol(asyncio.Protocol):
         self._transport = transport = cast(asyncio.Transport, transport)
         self.name = connection_name(transport)
         self.carrier = Connection(self._write, self._accept, LIMITS, on_done=self._close)
+        self.carrier.write_last = self._write_last
         self.carrier.greet()
 
     def data_received(self, data: bytes) -> None:
@@ -155,6 +156,13 @@ class Http2Protocol(asyncio.Protocol):
         self._outgoing_bytes += len(data)
         if self._outgoing_bytes >= FLUSH_BYTES:
             self.flush()
+
+    def _write_last(self, data: bytes) -> None:
+        """Write the response to the only open request. It does not wait, because no other response can join it."""
+        if self.is_collecting:
+            self._write(data)
+        else:
+            self._write_to_socket(data)
 
     def _end_collecting(self) -> None:
         self.is_collecting = False

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from raftkv.net.http2 import Connection, Limits, Stream
 from raftkv.net.http2.fields import RequestHead
+from raftkv.net.http2.frames import Envelope
 from raftkv.net.http2.hpack import Fields, encode
 
 HEADERS = encode([(b":status", b"200")])
@@ -61,4 +62,4 @@ class Server:
 
     def answer(self, number: int, body: bytes = b"") -> None:
         """Send a complete response."""
-        self.connection.answer(self.requests[number], HEADERS, body, TRAILERS)
+        self.connection.answer(self.requests[number], Envelope(HEADERS, TRAILERS), body)

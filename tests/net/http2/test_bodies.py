@@ -15,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.net.http2 import Connection, Limits
+from raftkv.net.http2.frames import Envelope
 from raftkv.net.http2.hpack import Fields
 from tests.net.http2.serving import HEADERS, TRAILERS, Request, Server
 
@@ -65,7 +66,7 @@ class Echo(Request):
             if is_last:
                 self.carrier.end(self, TRAILERS)
         elif is_last:
-            self.carrier.answer(self, HEADERS, self.body, TRAILERS)
+            self.carrier.answer(self, Envelope(HEADERS, TRAILERS), self.body)
 
 
 class Streamed(Echo):

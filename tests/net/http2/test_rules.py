@@ -400,9 +400,9 @@ def test_a_long_header_block_is_split_into_allowed_frames(frame_bytes: int) -> N
     server.say(SettingsFrame(0, {5: frame_bytes}))
 
     long = block(*fields)
-    peer.server.connection.answer(peer.server.requests[1], long, b"", long)
-    peer.server.connection.begin(peer.server.requests[3], long)
-    peer.server.connection.end(peer.server.requests[3], long)
+    for number in (1, 3):
+        peer.server.connection.begin(peer.server.requests[number], long)
+        peer.server.connection.end(peer.server.requests[number], long)
     server.client.connection.ask(Question, ASK + long)
 
     for frames, count in ((peer.heard(), 4), (server.heard(), 1)):

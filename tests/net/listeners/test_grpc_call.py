@@ -61,7 +61,7 @@ async def test_a_grpc_method_gets_the_clients_metadata() -> None:
     async with served(unary=serve) as (_, channel):
         await channel.unary_unary(PUT.path)(b"", metadata=sent, timeout=WAIT_S)
 
-    assert sorted(field for field in seen[0] if field[0] != "user-agent") == sorted(sent)
+    assert sorted(seen[0]) == sorted(sent)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import gzip
 import tracemalloc
 from collections.abc import AsyncIterator, Iterator
@@ -21,7 +22,7 @@ from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.exchange import Answer, Exchange
 from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX
 from raftkv.net.listeners.http2_protocol import Http2Protocol
-from raftkv.net.listeners.rpc import MethodCounts, Rpc
+from raftkv.net.listeners.rpc import MethodCounts, PendingCall, Rpc
 from raftkv.pb.services import Method, methods
 from tests.net.http2.raw_frames import frames_of
 
@@ -189,6 +190,56 @@ async def test_a_cancelled_grpc_call_releases_its_memory() -> None:
             protocol.data_received(call(PUT, number) + body)
             protocol.data_received(frames.reset(number, ErrorCode.CANCEL))
         await settled()
+
+
+async def test_unread_requests_of_a_cancelled_stream_are_freed_without_a_garbage_collection() -> None:
+    async def serve(_requests: AsyncIterator[bytes], _call: Call) -> None:
+        await asyncio.Event().wait()
+
+    protocol = port(streaming=serve)
+    body = framed(bytes(MESSAGE_BYTES_MAX // 2))
+    gc.disable()
+    try:
+        with little_memory():
+            for number in range(1, 101, 2):
+                protocol.data_received(call(WATCH, number) + in_frames(number, body, 1 << 17))
+                await settled()
+                protocol.data_received(frames.reset(number, ErrorCode.CANCEL))
+            await settled()
+    finally:
+        gc.enable()
+
+
+async def waiting_calls(wire: Wire, count: int) -> list[PendingCall]:
+    """Unary calls on one connection that wait for their responses."""
+    calls: list[PendingCall] = []
+    protocol = port(wire, gathered=lambda _, pending: not calls.append(pending))
+    for number in range(1, 2 * count, 2):
+        protocol.data_received(call(PUT, number) + in_frames(number, framed(b""), 100))
+    await settled()
+    wire.said = b""
+    return calls
+
+
+async def test_the_response_to_the_only_open_call_is_written_at_once() -> None:
+    wire = Wire()
+    (only,) = await waiting_calls(wire, 1)
+
+    only.answer(b"response")
+
+    assert b"response" in wire.said
+
+
+async def test_responses_to_simultaneous_calls_are_written_together_and_in_order() -> None:
+    wire = Wire()
+    first, second = await waiting_calls(wire, 2)
+
+    first.answer(b"first")
+    second.answer(b"second")
+
+    assert wire.said == b""
+    await settled()
+    assert 0 < wire.said.index(b"first") < wire.said.index(b"second")
 
 
 async def test_nothing_is_written_to_a_closed_http2_connection() -> None:
