@@ -97,8 +97,8 @@ class Gate:
         if there is one, and a new login token must be confirmed by a quorum.
         """
         if not self._users().is_on:
-            if not (token := token_in(call.metadata)):
-                return self._by_certificate(call.identity)
+            if not (call.metadata and (token := token_in(call.metadata))):
+                return self._by_certificate(call.identity) if self._takes_certificates else NOBODY
             return NOBODY if access is Access.ANYBODY or digest_of(token) in self._unneeded else None
         try:
             return self._admitted(call, access)

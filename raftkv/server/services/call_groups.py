@@ -16,6 +16,7 @@ import logging
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -125,43 +126,65 @@ class _Group(Generic[T]):
 
 
 class CallGroups(Generic[T]):
-    """Groups simultaneous calls of one gRPC method, and counts their results."""
+    """Groups simultaneous calls of one gRPC method, and counts them and their results.
 
-    def __init__(self, handler: GroupHandler[T], counts: MethodCounts) -> None:
+    Args:
+        hold_s: returns the timeout, in seconds, of a call with a given deadline.
+    """
+
+    def __init__(
+        self, handler: GroupHandler[T], counts: MethodCounts, *, hold_s: Callable[[float | None], float]
+    ) -> None:
         self._carry_out = handler.carry_out
         self._counts = counts
+        self._hold_s = hold_s
         self._loop = asyncio.get_running_loop()
         self._groups: dict[_Key, _Group[T]] = {}
         self._under_way = 0
         self._is_lone = False
-        """Whether the last group was a single call that was answered before the next call arrived."""
+        """Whether the last group was a single call that had to wait for its result, while no other call was in progress.
+        If it is answered before the next call arrives, the next call does not wait for others either.
+        """
 
-    def add(self, request: T, size: int, call: PendingCall, caller: Caller, *, hold_s: float) -> None:
+    def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:
         """Add a call to a group, which is processed and answered soon."""
         if self._is_lone and not self._under_way and not self._groups:
-            self._serve(_Group([request], [call], size), caller, hold_s)
+            self._serve(_Group([request], [call], size), caller)
             return
         deadline = call.deadline
         key = (caller, None if deadline is None else int(deadline / GRAIN_S), type(request))
         group = self._groups.get(key)
         if group is None or len(group.calls) >= CALLS_MAX or group.bytes + size > BYTES_MAX:
             group = self._groups[key] = _Group([request], [call], size)
-            self._loop.call_soon(self._serve_waiting, group, key, hold_s)
+            self._loop.call_soon(self._serve_waiting, group, key)
             return
         group.requests.append(request)
         group.calls.append(call)
         group.bytes += size
 
-    def _serve_waiting(self, group: _Group[T], key: _Key, hold_s: float) -> None:
+    def refuse(self, call: PendingCall, error: RequestError) -> None:
+        """Send an error to a call that joins no group."""
+        self._count_started(1)
+        self._counts.handled[error.code] += 1
+        call.fail(error)
+
+    def _count_started(self, count: int) -> None:
+        self._counts.started += count
+        self._counts.received += count
+
+    def _serve_waiting(self, group: _Group[T], key: _Key) -> None:
         if self._groups.get(key) is group:
             del self._groups[key]
-        self._serve(group, key[0], hold_s)
+        self._serve(group, key[0])
 
-    def _serve(self, group: _Group[T], caller: Caller, hold_s: float) -> None:
-        self._is_lone = len(group.calls) == 1 and not self._under_way
+    def _serve(self, group: _Group[T], caller: Caller) -> None:
+        count, was_idle = len(group.calls), not self._under_way
         self._under_way += 1
-        began = self._loop.time()
-        self._carry_out(Together(group.requests, caller, hold_s), lambda answers: self._answer(group, began, answers))
+        self._count_started(count)
+        together = Together(group.requests, caller, self._hold_s(group.calls[0].deadline))
+        self._carry_out(together, partial(self._answer, group, self._loop.time()))
+        # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
+        self._is_lone = count == 1 and was_idle and self._under_way > 0
 
     def _answer(
         self, group: _Group[T], began: float, answers: Sequence[Response | RequestError] | RequestError

@@ -203,32 +203,27 @@ class Services:
             self._audit.note(method.path, request, error, context)
 
     def _gathered(self, method: Method, handler: GroupHandler[Any], counts: MethodCounts) -> BatchHandler:
-        parse, groups = method.request_type.FromString, CallGroups(handler, counts)
+        hold_s = partial(_hold_s, now=asyncio.get_running_loop().time, default_s=self._default_hold_s)
+        parse, groups = method.request_type.FromString, CallGroups(handler, counts, hold_s=hold_s)
         prepare_plain, prepare, request_bytes_max = handler.prepare_plain, handler.prepare, handler.request_bytes_max
-        default_hold_s, now = self._default_hold_s, asyncio.get_running_loop().time
         gate, access = self._gate, ACCESS[method.path]
 
         def gather(raw: bytes, call: PendingCall) -> bool:
-            if len(raw) > request_bytes_max:
-                return False
-            caller = gate.find(call, access)
-            if caller is None:
+            size = len(raw)
+            if size > request_bytes_max or (caller := gate.find(call, access)) is None:
                 return False
             try:
-                self._check_leader(call)
+                if call.metadata:
+                    self._check_leader(call)
                 prepared = prepare_plain(raw)
                 if prepared is None:
                     prepared = prepare(parsed(parse, raw))
             except RequestError as error:
-                counts.handled[error.code] += 1
-                call.fail(error)
-            else:
-                if prepared is None:
-                    return False
-                hold_s = _hold_s(call.deadline, now, default_hold_s)
-                groups.add(prepared, len(raw), call, caller, hold_s=hold_s)
-            counts.started += 1
-            counts.received += 1
+                groups.refuse(call, error)
+                return True
+            if prepared is None:
+                return False
+            groups.add(prepared, size, call, caller)
             return True
 
         return gather

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
@@ -125,18 +125,19 @@ class KvService:
         """Does the same as `_checked(put=request)`, but is three times as fast."""
         validate.check_put(request)
         self._limits.check_keys(request.key)
-        return self._as_command(request.SerializeToString())
-
-    def _plain_put(self, raw: bytes) -> bytes | None:
-        return self._as_command(raw) if is_plain_put(raw) else None
-
-    def _as_command(self, put: bytes) -> bytes | None:
         if self._limits.alarms():
             return None
-        command = _PUT_TAG + varint(len(put)) + put
-        self._limits.check_size(len(command))
+        put = request.SerializeToString()
+        self._limits.check_size(len(_command_head(len(put))) + len(put))
         self._limits.check_room(self._node)
-        return _COMMANDS_TAG + varint(len(command)) + command
+        return _commands_head(len(put)) + put
+
+    def _plain_put(self, raw: bytes) -> bytes | None:
+        """Convert a serialized put to a command, unless it has options or might be refused."""
+        if not is_plain_put(raw):
+            return None
+        commands = _commands_head(len(raw)) + raw
+        return commands if self._limits.admits(len(commands), self._node) else None
 
     def _delete_of_one(self, request: rpc_pb2.DeleteRangeRequest) -> bytes | None:
         return None if request.range_end or self._limits.alarms() else self._checked(delete_range=request)
@@ -217,6 +218,18 @@ class KvService:
             commands, 1, caller=context.caller, timeout_s=context.hold_s, operations=operations
         )
         return answered(self._node, answer)
+
+
+def _command_head(put_bytes: int) -> bytes:
+    """Return the bytes that precede a PutRequest of this size in a Command."""
+    return _PUT_TAG + varint(put_bytes)
+
+
+@lru_cache(maxsize=4096)
+def _commands_head(put_bytes: int) -> bytes:
+    """Return the bytes that precede a PutRequest of this size in a BatchRequest."""
+    head = _command_head(put_bytes)
+    return _COMMANDS_TAG + varint(len(head) + put_bytes) + head
 
 
 def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:
