@@ -60,10 +60,10 @@ def _before(owner: type, name: str, describe: Callable[..., str | None]) -> None
     """
     method = getattr(owner, name)
 
-    def recorded(self: Any, *arguments: Any) -> Any:
+    def recorded(self: Any, *arguments: Any, **options: Any) -> Any:
         if (what := describe(self, *arguments)) is not None:
             record(what)
-        return method(self, *arguments)
+        return method(self, *arguments, **options)
 
     setattr(owner, name, recorded)
 

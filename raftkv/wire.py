@@ -26,7 +26,7 @@ from google.protobuf.message import DecodeError
 
 from raftkv.errors import Code, Outcome, PeerError, RequestError, request_error
 from raftkv.pb import peer_pb2, store_pb2
-from raftkv.pb.varint import varint
+from raftkv.pb.varint import rare_varint, varint
 from raftkv.raft import messages as m
 from raftkv.raft.types import Entry, EntryKind, Membership, NodeId, Proposal, SnapshotMeta
 
@@ -56,7 +56,7 @@ def encode_entry_parts(entry: Entry) -> tuple[bytes, bytes]:
 
     The fields of a protobuf message can come in any order, so the payload can be the last field.
     """
-    head = _ENTRY_LAYOUT % (varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(entry.data)))
+    head = _ENTRY_LAYOUT % (rare_varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(entry.data)))
     if entry.membership is not None:
         head = peer_pb2.Entry(membership=_membership_to_pb(entry.membership)).SerializeToString() + head
     return head, entry.data
@@ -72,7 +72,7 @@ def _tag(message: Any, name: str) -> bytes:
 def _layout(message: Any, *names: str) -> bytes:
     """Return a template for the operator `%`, which takes one varint for each of these fields: its number or its length.
 
-    Filling in a template takes a third of the time of creating and serializing a protobuf message.
+    Filling in a template is faster than creating and serializing a protobuf message.
     """
     return b"".join(_tag(message, name).replace(b"%", b"%%") + b"%b" for name in names)
 
@@ -297,7 +297,8 @@ def _check_candidate(message: m.PreVoteRequest | m.VoteRequest) -> None:
     _require(message.last_term < message.term, "last term {} is not below term {}", message.last_term, message.term)
 
 
-def _check_append(message: m.AppendRequest) -> None:
+def check_append(message: m.AppendRequest) -> None:
+    """Raise ValueError unless the positions and entries of a received append request fit together."""
     index, term, entries = message.prev_index, message.prev_term, message.entries
     if not index or not term:  # The upper limits of both were already checked.
         _check_position("previous entry", index, term)
@@ -415,7 +416,7 @@ _KINDS: Final = (
     _MessageKind(m.PreVoteResponse, "pre_vote_response"),
     _MessageKind(m.VoteRequest, "vote_request", check=_check_candidate),
     _MessageKind(m.VoteResponse, "vote_response"),
-    _MessageKind(m.AppendRequest, "append_request", part=_ENTRIES, check=_check_append),
+    _MessageKind(m.AppendRequest, "append_request", part=_ENTRIES, check=check_append),
     _MessageKind(m.AppendResponse, "append_response"),
     _MessageKind(m.HeartbeatRequest, "heartbeat_request"),
     _MessageKind(m.HeartbeatResponse, "heartbeat_response"),

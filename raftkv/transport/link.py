@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import AppendRequest, Message, ProposeRequest
 from raftkv.raft.types import NodeId
-from raftkv.transport.events import Received
+from raftkv.transport.packed import pack
 from raftkv.transport.peer_stream import PeerStream
 from raftkv.wire import FrameEncoder
 
@@ -80,14 +80,11 @@ class PeerLink:
         """URLs of the peer's JSON API, if the peer serves it on other URLs than its gRPC API."""
         self.zone = ""
         """Failure domain that the peer named in its last handshake; empty if there was none."""
-        self.last_received: tuple[bytes, Received] = (b"", Received(()))
-        """The last short frame that the peer has sent, and the messages that were decoded from this frame. An idle peer
-        sends the same frame again and again.
-        """
         self._urgent: deque[Message] = deque()
         self._bulk: deque[Message] = deque()
         """Queue of the messages in `_BULK`."""
         self._stream: PeerStream | None = None
+        self._takes_packed = False
         self._sent_bytes = 0
         """Total size, in bytes, of the messages that were sent to this peer on earlier streams."""
         self._received_bytes = 0
@@ -145,11 +142,16 @@ class PeerLink:
         self._is_disconnecting = True
         self.flush()
 
-    def attach(self, stream: PeerStream) -> None:
+    def attach(self, stream: PeerStream, *, takes_packed: bool = False) -> None:
         """Use a new stream to the peer, and close the older stream if there is one. If the peer has opened a new
         stream, its older stream must be broken, and can be closed.
+
+        Args:
+            stream: the new stream.
+            takes_packed: whether the peer accepts packed frames on this stream.
         """
         older, self._stream = self._stream, stream
+        self._takes_packed = takes_packed
         self.error = None
         self._has_disconnected = False
         self._clear()
@@ -199,6 +201,11 @@ class PeerLink:
         """Return the next frame to send. A frame contains all urgent messages, and as many of the other messages as
         fit.
         """
+        if self._takes_packed and len(self._urgent) + len(self._bulk) == 1:
+            queue = self._urgent or self._bulk
+            if (frame := pack(queue[0])) is not None:
+                queue.clear()
+                return frame
         parts = []
         while self._urgent:
             parts.append(_encode(self._urgent.popleft()))

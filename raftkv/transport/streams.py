@@ -15,6 +15,7 @@ from raftkv.errors import PeerDataError, PeerError
 from raftkv.log_once import LogOnce
 from raftkv.net.listeners.http2_protocol import Http2Protocol
 from raftkv.pb import peer_pb2
+from raftkv.raft.messages import Message
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import ClientContext, dial
 from raftkv.transport.events import (
@@ -28,8 +29,9 @@ from raftkv.transport.events import (
     TransportEvent,
 )
 from raftkv.transport.failure_detection import has_died
-from raftkv.transport.handshake import Handshake, refusal, version_known
+from raftkv.transport.handshake import PACKED_FRAMES, Handshake, refusal, version_known
 from raftkv.transport.link import PeerLink
+from raftkv.transport.packed import is_packed, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
 
 log = logging.getLogger("raftkv.transport")
@@ -43,8 +45,6 @@ REFUSED_REDIAL_S: Final = 1.0
 changes soon.
 """
 HELLO_WAIT_S: Final = 2.0
-SHORT_FRAME_BYTES: Final = 256
-"""A received frame up to this size is stored, and is not decoded again if the next frame is identical."""
 KEEPALIVE_S: Final = 2.0
 """If a peer has sent nothing for this time, this node pings it. If nothing arrives within the same time after the ping,
 the connection is closed. TCP alone would notice a dead connection only after minutes.
@@ -192,7 +192,7 @@ class Streams:
     async def _run(self, link: PeerLink, stream: PeerStream, hello: peer_pb2.Hello) -> None:
         """Send and receive messages until the stream ends, and then report an event to the node."""
         reason = CLOSED
-        link.attach(stream)
+        link.attach(stream, takes_packed=hello.protocol_highest >= PACKED_FRAMES)
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
         link.zone = hello.zone
@@ -222,20 +222,16 @@ class Streams:
             stream.close("no response to a ping")
 
     def _receive(self, link: PeerLink, stream: PeerStream, data: bytes) -> None:
-        last_data, received = link.last_received
-        if data != last_data:
-            try:
-                received = self._decode(link, data)
-            except PeerError as error:
-                log.warning("closing the stream with %s: %s", link.name, error)
-                stream.close(str(error))
-                return
-            if len(data) <= SHORT_FRAME_BYTES:
-                link.last_received = data, received
-        self._report(received)
+        try:
+            messages = [unpack(data, link.node, self._node_id)] if is_packed(data) else self._decode(link, data)
+        except PeerError as error:
+            log.warning("closing the stream with %s: %s", link.name, error)
+            stream.close(str(error))
+            return
+        self._report(Received(messages))
 
-    def _decode(self, link: PeerLink, data: bytes) -> Received:
-        """Decode the messages in a frame. Raises PeerError."""
+    def _decode(self, link: PeerLink, data: bytes) -> list[Message]:
+        """Decode the messages in a protobuf frame. Raises PeerError."""
         frame = _frame_of(data)
         if frame.data_refused or frame.removed:
             self._report_refusal(link, frame)
@@ -245,7 +241,7 @@ class Streams:
             if message.sender != link.node or message.receiver != self._node_id:
                 raise PeerError(f"a message from {message.sender:x} to {message.receiver:x} does not belong here")
             messages.append(message)
-        return Received(messages)
+        return messages
 
     def _report_refusal(self, link: PeerLink, frame: peer_pb2.Frame) -> NoReturn:
         """Report that the peer refuses this node, and raise PeerError."""

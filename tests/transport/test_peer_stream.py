@@ -17,6 +17,7 @@ from raftkv.raft import Entry, EntryKind
 from raftkv.raft.messages import AppendRequest
 from raftkv.transport import streams
 from raftkv.transport.dialing import STREAM_PATH, dial
+from raftkv.transport.packed import pack, unpack
 from raftkv.transport.peer_stream import NotConnected, PeerStream, StreamRefused
 from tests.support import eventually, free_port
 from tests.transport.test_transport import Peer, connected, heartbeat, peers, served
@@ -73,6 +74,51 @@ async def test_a_peer_that_uses_grpcs_library_can_connect(tmp_path: Path) -> Non
             heard += (await call.read()).messages
         assert [message.heartbeat_request.commit_index for message in heard] == list(range(5))
     await two.transport.close()
+
+
+@asynccontextmanager
+async def stream_to_a_member(tmp_path: Path, *, protocol: int) -> AsyncIterator[tuple[Peer, PeerStream]]:
+    """Member 2, and a stream to it after the handshake as member 1, which supports up to this protocol."""
+    two = Peer(2, free_port(), tmp_path)
+    await two.transport.listen([two.url])
+    two.transport.set_peers([Peer(1, free_port(), tmp_path).member()])
+    stream = await dial(f"127.0.0.1:{two.port}")
+    try:
+        hello = peer_pb2.Hello(
+            protocol_version=1, protocol_highest=protocol, cluster_id=7, sender=1, receiver=2, data_id=1
+        )
+        stream.send(peer_pb2.Frame(hello=hello).SerializeToString())
+        await stream.receive()
+        yield two, stream
+    finally:
+        stream.close()
+        await two.transport.close()
+
+
+@pytest.mark.parametrize("protocol", [0, 1])
+async def test_a_peer_of_an_older_protocol_gets_no_packed_frames(tmp_path: Path, protocol: int) -> None:
+    async with stream_to_a_member(tmp_path, protocol=protocol) as (two, stream):
+        two.transport.send([heartbeat(2, 1, 5)])
+
+        (message,) = peer_pb2.Frame.FromString(await stream.receive()).messages
+        assert message.heartbeat_request.commit_index == 5
+
+
+async def test_peers_of_protocol_2_exchange_packed_frames(tmp_path: Path) -> None:
+    async with stream_to_a_member(tmp_path, protocol=2) as (two, stream):
+        two.transport.send([heartbeat(2, 1, 5)])
+        stream.send(pack(heartbeat(1, 2, 6)))
+
+        assert unpack(await stream.receive(), 2, 1) == heartbeat(2, 1, 5)
+        await eventually(lambda: two.received == [heartbeat(1, 2, 6)])
+
+
+async def test_a_malformed_packed_frame_closes_the_stream(tmp_path: Path) -> None:
+    async with stream_to_a_member(tmp_path, protocol=2) as (two, stream):
+        stream.send(pack(heartbeat(1, 2, 6))[:-1])
+
+        await eventually(stream.ended.done)
+        assert not two.received
 
 
 async def refuses(_requests: object, context: Any) -> None:

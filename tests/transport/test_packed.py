@@ -1,0 +1,106 @@
+"""Packed frames contain the same messages as protobuf frames, and malformed ones are refused."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raftkv import wire
+from raftkv.errors import PeerError
+from raftkv.pb import peer_pb2
+from raftkv.raft import Entry, EntryKind
+from raftkv.raft.messages import AppendRequest, AppendResponse, HeartbeatRequest, HeartbeatResponse, TimeoutNow
+from raftkv.transport.packed import is_packed, pack, unpack
+
+MAX = wire.COUNTER_MAX
+ENTRY = Entry(8, 3, EntryKind.COMMANDS, b"commands")
+APPEND = AppendRequest(sender=1, receiver=2, term=3, prev_index=7, prev_term=2, commit_index=6, entries=(ENTRY,))
+HEARTBEAT = HeartbeatRequest(sender=1, receiver=2, term=3, commit_index=4, read_round=5, receiver_is_silent=True)
+PACKED = [
+    APPEND,
+    replace(APPEND, entries=(replace(ENTRY, data=b""),)),
+    replace(APPEND, entries=()),
+    replace(APPEND, entries=(), is_notice=True),
+    replace(APPEND, entries=(), prev_index=0, prev_term=0),
+    AppendResponse(sender=1, receiver=2, term=MAX, prev_index=4, accepted=True, match_index=MAX),
+    AppendResponse(sender=1, receiver=2, term=0, prev_index=4, accepted=False, conflict_index=5, conflict_term=6),
+    HEARTBEAT,
+    HeartbeatResponse(sender=1, receiver=2, term=3, read_round=MAX, severity=2),
+]
+
+
+@pytest.mark.parametrize("message", PACKED)
+def test_a_message_is_equal_after_packing_and_unpacking(message):
+    frame = pack(message)
+
+    assert is_packed(frame)
+    assert unpack(frame, 1, 2) == message
+
+
+def test_the_layout_of_a_packed_append_request_does_not_change():
+    numbers = b"".join(number.to_bytes(8, "little") for number in (3, 7, 2, 6))
+
+    assert pack(APPEND) == b"\x02" + numbers + b"\x00commands"
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        replace(APPEND, entries=(ENTRY, replace(ENTRY, index=9))),
+        replace(APPEND, entries=(replace(ENTRY, term=2),)),
+        replace(APPEND, entries=(Entry(8, 3, EntryKind.NOOP),)),
+        TimeoutNow(sender=1, receiver=2, term=3),
+    ],
+    ids=["two entries", "entry of an earlier term", "entry without commands", "rare message"],
+)
+def test_a_message_that_has_no_fixed_layout_is_not_packed(message):
+    assert pack(message) is None
+
+
+@pytest.mark.parametrize(
+    "fields", [{}, {"hello": peer_pb2.Hello()}, {"messages": [wire.encode_message(APPEND)]}, {"removed": True}]
+)
+def test_a_protobuf_frame_is_not_mistaken_for_a_packed_one(fields):
+    assert not is_packed(peer_pb2.Frame(**fields).SerializeToString())
+
+
+@pytest.mark.parametrize(
+    "frame",
+    [
+        b"\x07",
+        b"\x00\x00",
+        pack(APPEND)[:20],
+        pack(HEARTBEAT) + b"\x00",
+        pack(replace(HEARTBEAT, term=0)),
+        pack(replace(HEARTBEAT, commit_index=MAX + 1)),
+        pack(replace(APPEND, prev_index=MAX)),
+        pack(replace(APPEND, prev_index=0)),
+        pack(replace(APPEND, prev_term=4)),
+        pack(replace(APPEND, is_notice=True)),
+    ],
+)
+def test_a_malformed_packed_frame_is_refused(frame):
+    with pytest.raises(PeerError, match="malformed packed frame"):
+        unpack(frame, 1, 2)
+
+
+def unpacked_or_none(frame):
+    try:
+        return unpack(frame, 1, 2)
+    except PeerError:
+        return None
+
+
+@settings(max_examples=500, deadline=None, database=None, derandomize=True)
+@given(st.sampled_from(PACKED), st.lists(st.tuples(st.integers(0, 50), st.sampled_from([0, 1, 2, 5, 127, 128, 255]))))
+def test_a_damaged_packed_frame_is_accepted_only_if_protobuf_accepts_its_message(message, changes):
+    frame = bytearray(pack(message))
+    for position, byte in changes:
+        frame[position % len(frame)] = byte
+
+    found = unpacked_or_none(bytes(frame))
+
+    assert found is None or wire.decode_message(wire.encode_message(found)) == found
