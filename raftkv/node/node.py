@@ -395,14 +395,18 @@ class Node:
 
     def _handle(self, event: Any) -> None:
         match event:
-            case Received(messages):
-                self.flight.heard(messages)
-                self._commit_notifier.received(messages)
-                for message in messages:
+            case Received():
+                self.flight.heard(event.messages)
+                self._commit_notifier.received(event.messages)
+                for message in event.messages:
                     self._raft.step(message)
-            case Saved(mark):
-                self._saves.saved(mark)
-                self._raft.saved(mark)
+            case Saved():
+                self._saves.saved(event.mark)
+                self._raft.saved(event.mark)
+            case ApplierIdle():
+                event.hand_over()
+            case JobDone():
+                event.done(event.result)
             case Applied(index, batches, members_changed, clock):
                 self._raft.applied(index)
                 self._leases.applied(clock)
@@ -415,10 +419,6 @@ class Node:
                 acknowledge()
             case AnsweredEarly(batches):
                 self._requests.applied(batches)
-            case JobDone(done, result):
-                done(result)
-            case ApplierIdle(hand_over):
-                hand_over()
             case Durable(index, bytes_on_disk, bytes_in_use):
                 self._durable_index, self.bytes_on_disk, self.bytes_in_use = index, bytes_on_disk, bytes_in_use
                 self._compact_log()
