@@ -44,10 +44,9 @@ class LogRetention:
         Args:
             durable_index: index of the last entry whose effect is on the state machine's disk. A restarted node applies
                 later entries again, so the log must keep them.
-            at_most: index of a snapshot that is being sent. The follower that receives the snapshot needs the entries
-                after this index.
-            snapshot_bytes: size of the snapshot that is being sent. If the log becomes larger than this, its entries
-                are no longer kept for the follower, because sending another snapshot takes less time.
+            at_most: a follower that continues from a snapshot needs the entries after this index.
+            snapshot_bytes: size of a snapshot. If the log becomes larger than this, its entries are no longer kept for
+                the follower, because sending another snapshot takes less time.
         """
         is_kept = at_most is not None and self._bytes <= max(snapshot_bytes, self._bytes_retained)
         limit = min(durable_index, at_most) if at_most is not None and is_kept else durable_index

@@ -431,6 +431,7 @@ class Node:
             case PeerLost(node, reason):
                 self.flight.peer_lost(node, reason)
                 self._raft.peer_unreachable(node)
+                self._snapshots.peer_lost(node)
                 if node == self._raft.leader:
                     self._requests.retry_unresolved()
             case PeerDead(node, evidence):
@@ -561,9 +562,8 @@ class Node:
         self._transport.set_peers([member for member in everybody if member.ID != self._raft.node_id])
 
     def _compact_log(self) -> None:
-        index = self._retention.compactable(
-            self._durable_index, at_most=self._snapshots.oldest_index_in_use, snapshot_bytes=self.bytes_on_disk
-        )
+        needed = self._snapshots.oldest_index_needed(durable_index=self._durable_index)
+        index = self._retention.compactable(self._durable_index, at_most=needed, snapshot_bytes=self.bytes_on_disk)
         if index >= self._raft.first_index and not self._saves.is_holding:
             term = self._raft.term_at(index)
             assert term is not None, f"applied entry {index} is not in the log"

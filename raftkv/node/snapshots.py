@@ -64,6 +64,8 @@ class SnapshotSender:
         self._wanted: dict[NodeId, None] = {}
         self._sender: asyncio.Task[None] | None = None
         self._sending: SnapshotMeta | None = None
+        self._catching_up: dict[NodeId, int] = {}
+        """The followers that have received a snapshot and might still be behind, each with the snapshot's index."""
         self._stream: tuple[NodeId, asyncio.Timeout] | None = None
         """The follower to which a snapshot is being sent, and an object with which the transfer can be cancelled."""
         self._removed: Collection[NodeId] = ()
@@ -72,10 +74,29 @@ class SnapshotSender:
 
     @property
     def oldest_index_in_use(self) -> int | None:
-        """Index of the snapshot being sent. The log must keep the entries after this index, because the follower that
-        receives the snapshot needs them.
-        """
+        """Index of the snapshot being sent."""
         return self._sending.index if self._sending else None
+
+    def oldest_index_needed(self, *, durable_index: int) -> int | None:
+        """Return the index after which followers need the log to continue from a snapshot; None if no follower does.
+
+        A follower needs these entries during the transfer, during the installation, and until it has reached
+        `durable_index`. Without them, it would need one snapshot after the other while clients write.
+        """
+        indexes = [] if self.oldest_index_in_use is None else [self.oldest_index_in_use]
+        followers = self._raft.status().followers if self._catching_up else {}
+        for node, snapshot_index in list(self._catching_up.items()):
+            match_index = followers[node].match_index if node in followers else durable_index
+            index = max(snapshot_index, match_index)
+            if match_index >= durable_index or index + 1 < self._raft.first_index:
+                del self._catching_up[node]
+            else:
+                indexes.append(index)
+        return min(indexes, default=None)
+
+    def peer_lost(self, node: NodeId) -> None:
+        """Keep no more entries for a follower whose connection has ended."""
+        self._catching_up.pop(node, None)
 
     def send_to(self, node: NodeId) -> None:
         """Send a snapshot to this follower when all followers that have asked earlier have received theirs."""
@@ -211,6 +232,7 @@ class SnapshotSender:
             self._flight.snapshot("failed", peer=node, index=snapshot.index, reason=reason)
             self._raft.snapshot_failed(node)
         else:
+            self._catching_up[node] = snapshot.index
             self._raft.snapshot_sent(node, snapshot.index)
             self._flight.snapshot("sent", peer=node, index=snapshot.index)
         self._inbox.wake()

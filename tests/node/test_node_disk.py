@@ -27,7 +27,7 @@ from raftkv.raft import (
 )
 from raftkv.state.auth import NOBODY
 from raftkv.storage import WalWriter
-from raftkv.transport.events import SnapshotReceived
+from raftkv.transport.events import PeerLost, SnapshotReceived
 from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, noop, settled
 from tests.state.machine.support import batch, everything, open_machine, put
 from tests.storage.helpers import disk, open_wal
@@ -316,6 +316,52 @@ async def test_a_follower_behind_the_log_catches_up_by_a_snapshot(tmp_path: Path
         assert late.machine.hash_kv(0) == leader.machine.hash_kv(0)
         await eventually(lambda: list((leader.path / "snapshots").iterdir()) == [])
         await late.put(b"of the late one")
+
+
+async def while_a_snapshot_is_installed(leader: Member, late: Member) -> int:
+    """Let `late` fall behind and receive a snapshot, whose installation waits while the leader writes more than its log
+    usually keeps. Returns the index of the snapshot.
+    """
+    leader.network.isolate(3)
+    await submit_large(leader, 100)
+    leader.applier.commit()
+    await eventually(lambda: leader.raft.first_index > late.raft.last_index + 1)
+    snapshot_index, late.applier.is_held = leader.raft.last_index, True
+    leader.network.heal()
+    await eventually(lambda: late.raft.last_index == snapshot_index and not any((leader.path / "snapshots").iterdir()))
+    leader.network.isolate(3)
+    for _ in range(20):
+        await leader.put(b"key", bytes(1024))
+    leader.applier.commit()
+    await settled()
+    return snapshot_index
+
+
+async def test_a_follower_needs_no_second_snapshot_after_writes_during_the_installation(tmp_path: Path) -> None:
+    async with cluster(tmp_path, config=SMALL_LOG) as members:
+        leader, late = members[1], members[3]
+        snapshot_index = await while_a_snapshot_is_installed(leader, late)
+        assert leader.raft.first_index <= snapshot_index + 1
+
+        leader.network.heal()
+        late.applier.release()
+        await eventually(lambda: leader.raft.status().followers[3].match_index == leader.raft.last_index)
+        await leader.put(b"after")
+
+        assert len(late.applier.installs) == 1
+        await eventually(lambda: leader.raft.first_index > snapshot_index + 1)
+
+
+async def test_the_log_is_not_kept_for_a_follower_that_is_lost_after_a_snapshot(tmp_path: Path) -> None:
+    async with cluster(tmp_path, config=SMALL_LOG) as members:
+        leader, late = members[1], members[3]
+        snapshot_index = await while_a_snapshot_is_installed(leader, late)
+
+        leader.node.inbox.post(PeerLost(3, "the connection was closed"))
+        await leader.put(b"after")
+
+        await eventually(lambda: leader.raft.first_index > snapshot_index + 1)
+        late.applier.release()
 
 
 async def submit_large(this: Member, count: int) -> list[Any]:
