@@ -36,11 +36,12 @@ OPERATIONS: Final = ("put", "get", "event")
 WARM_UP_REQUESTS: Final = 50
 WAIT_S: Final = 30.0
 LEGEND: Final = """\
-Times are medians in microseconds since the caller sent the request; the heading has the time until the response or the
-event arrived. Each row has its own median, so steps that are close together can appear in another order than they ran.
+Times are medians in microseconds since the caller sent the request; +µs is the time since the same node's previous step.
+Each row has its own median, so steps that are close together can appear in another order than they ran.
 "runs the core" and "core done" enclose the time in which the event loop passes events to the Raft core and carries out
 its outputs. "encodes a record", "writes and syncs" and "synced" are steps of the log thread.
-A put is answered before it is applied. A get is confirmed by a quorum, so one follower has no steps."""
+A put is answered before it is applied. After that, the node finds the watchers and encodes the event for them.
+A get is confirmed by a quorum, so one follower has no steps."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -160,11 +161,14 @@ def table(result: dict[str, Any]) -> Iterator[str]:
     titles = [f"{name} (leader)" if name == result["leader"] else name for name in processes]
     yield f"{result['operation']}: {result['us']:.0f} µs"
     yield f"{'µs':>7} {'+µs':>5}  " + "".join(f"{title:<24}" for title in titles).rstrip()
-    before_us = 0.0
+    before_us: dict[str, float] = {}
     for row in result["rows"]:
         indent = " " * 24 * processes.index(row["process"])
-        yield f"{row['us']:>7.0f} {row['us'] - before_us:>5.0f}  {indent}{row['step']}"
-        before_us = row["us"]
+        since = f"{row['us'] - before_us[row['process']]:.0f}" if row["process"] in before_us else ""
+        yield f"{row['us']:>7.0f} {since:>5}  {indent}{row['step']}"
+        before_us[row["process"]] = row["us"]
+    arrival = "the watcher has the event" if result["operation"] == "event" else "the caller has the response"
+    yield f"{result['us']:>7.0f} {'':>5}  ({arrival})"
 
 
 @click.command()

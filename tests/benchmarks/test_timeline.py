@@ -19,11 +19,14 @@ def test_a_timeline_has_the_median_times_of_steps_that_most_requests_have() -> N
     assert rows == [Row(us=1.5, process="n1", step="reads"), Row(us=4.0, process="n1", step="reads")]
 
 
-def test_the_table_has_the_leader_first_and_the_time_since_the_previous_step():
+def test_the_table_has_the_leader_first_and_the_time_since_the_previous_step_of_a_node():
     rows = [{"us": 40.0, "process": "n2", "step": "reads"}, {"us": 250.0, "process": "n1", "step": "syncs"}]
+    rows.append({"us": 260.0, "process": "n2", "step": "writes"})
 
     lines = list(table({"operation": "put", "leader": "n2", "us": 300.0, "rows": rows}))
 
     assert lines[1].split() == ["µs", "+µs", "n2", "(leader)", "n1"]
-    assert lines[3].split() == ["250", "210", "syncs"]
+    assert lines[3].split() == ["250", "syncs"]
+    assert lines[4].split() == ["260", "220", "writes"]
+    assert lines[5].split(maxsplit=1) == ["300", "(the caller has the response)"]
     assert lines[3].index("syncs") == lines[1].index("n1")
