@@ -42,7 +42,7 @@ WHOLE_END: Final = b"\0"
 """Value of `range_end` that requests all keys from `key` to the last key of the store."""
 
 _KEY_AND_VALUE: Final = b"\x0a%b%b\x12%b%b"
-"""A PutRequest without options. Filling in this template takes half the time of creating a protobuf message."""
+"""A PutRequest without options. Filling in this template is faster than creating a protobuf message."""
 
 _SORT_TARGETS: Final[dict[str, rpc_pb2.RangeRequest.SortTarget]] = {
     "key": rpc_pb2.RangeRequest.KEY,

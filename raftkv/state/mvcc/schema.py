@@ -70,7 +70,7 @@ _KEY_VALUE = b"\x0a%b%b\x10%b\x18%b\x20%b%b%b"
 def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
     """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated.
 
-    The result is the same as protobuf's, which takes twice as long.
+    The result is the same as protobuf's, which is slower.
     """
     value_head = _value_head(len(value))
     encoded = _KEY_VALUE % (
