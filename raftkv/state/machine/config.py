@@ -41,10 +41,10 @@ class StoreLimits:
     records have a separate counter with the same limit. The database pages that have changed since the last commit stay
     in memory.
     """
-    small_index_pages: int = 16_000
-    """While the index has at most this number of pages (about 500,000 versions of keys), `commit_operations` only limits
+    small_index_pages: int = 8_000
+    """While the index has at most this number of pages (about 250,000 versions of keys), `commit_operations` only limits
     removals. Operations cannot change more pages than the index has, so frequent commits would only write the same
-    pages again and again.
+    pages again and again. The limit equals `commit_operations`, so that about as many changed pages stay in memory.
     """
     commit_bytes: int = 16 << 20
     """A commit is due when the log entries since the last commit have this total size, in bytes. The log entries since
