@@ -16,11 +16,10 @@ from raftkv.version import CLUSTER_VERSION
 
 PROTOCOL_VERSION = 1
 """Value of the field `protocol_version` in every `Hello`: released versions of raftkv refuse any other value."""
-PROTOCOL_LOWEST = 1
+PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 2
+"""Lowest and highest version of the peer protocol that this node supports."""
 PACKED_FRAMES = 2
 """From this protocol on, a node accepts packed frames (`raftkv.transport.packed`)."""
-PROTOCOL_HIGHEST = 2
-"""Lowest and highest version of the peer protocol that this node supports."""
 
 
 class PeerIdentities(Protocol):

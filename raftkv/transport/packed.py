@@ -10,8 +10,8 @@ receiver are those of the stream.
     4  heartbeat                         term, commit_index, read_round, receiver_is_silent
     5  heartbeat response                term, read_round, severity
 
-Numbers begin with the lowest byte. The severity has four bytes, other numbers eight, and a boolean one. All other frames are protobuf messages,
-which never begin with a byte below 8.
+Numbers begin with the lowest byte. The severity has four bytes, other numbers eight, and a boolean one. All other
+frames are protobuf messages, which never begin with a byte below 8.
 """
 
 from __future__ import annotations
