@@ -45,6 +45,7 @@ class StoreLimits:
     """While the index has at most this number of pages (about 250,000 versions of keys), `commit_operations` only limits
     removals. Operations cannot change more pages than the index has, so frequent commits would only write the same
     pages again and again. The limit equals `commit_operations`, so that about as many changed pages stay in memory.
+    Removals change further pages, so this exception does not apply while compacted records are removed.
     """
     commit_bytes: int = 16 << 20
     """A commit is due when the log entries since the last commit have this total size, in bytes. The log entries since

@@ -69,8 +69,9 @@ class Unflushed:
         if self._since is None:
             return False
         limits = self._limits
+        changes_few_pages = self.index_pages <= limits.small_index_pages and not self._removals
         return (
-            (self._operations >= limits.commit_operations and self.index_pages > limits.small_index_pages)
+            (self._operations >= limits.commit_operations and not changes_few_pages)
             or self._removals >= limits.commit_operations
             or self._bytes >= limits.commit_bytes
             or self._clock() - self._since >= limits.commit_interval_s

@@ -130,3 +130,17 @@ def test_a_request_after_a_large_deletion_waits_for_one_slice_of_it(
     assert slices == 20
     assert machine.revision == 202
     machine.close()
+
+
+def test_operations_cause_a_commit_of_a_small_index_while_revisions_are_removed(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000)
+    write(machine, 100)
+    compact_now(machine)
+    machine.commit()
+    while machine.compact_some():
+        assert not machine.commit_due()
+
+    write(machine, 1_000)
+
+    assert machine.commit_due()
+    machine.close()
