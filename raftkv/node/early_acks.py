@@ -11,7 +11,8 @@ LMDB, which takes tens of milliseconds.
 
 Clients cannot observe the difference, except that they wait less. Before a node answers a linearizable read, it applies
 all puts that were acknowledged before the read began (ReadIndex). Serializable reads, watches and snapshots are queued
-behind the put on the state machine's thread.
+behind the put on the state machine's thread. Because all of these wait for the acknowledged puts, a state machine
+that has fallen behind must catch up before more puts are acknowledged early (`BACKLOG_BYTES_MAX`).
 
 The lock of `EarlyAcks` ensures that the state does not change while the event loop reads it. The state machine's thread
 releases the lock of `EarlyAcks` whenever it has no job, and during a commit (`allow_early_acks`). Before the state
@@ -45,6 +46,11 @@ from raftkv.state.machine.sessions import Session
 
 ORIGIN_TAG: Final = b"\x08"
 """First byte of every serialized batch of commands that clients have sent."""
+BACKLOG_BYTES_MAX: Final = 1 << 20
+"""Early acknowledgements begin only if the entries that wait for the apply thread have at most this size in total. Once
+begun, they continue until the thread's pause or commit ends. Without this limit, writers could add more puts during
+each commit than the thread applies before the next one, and reads would wait for seconds.
+"""
 
 _parse_batch = store_pb2.CommandBatch.FromString
 
@@ -64,6 +70,7 @@ class EarlyAcks:
         self._ours = batch_head(wanted)
         self._unapplied: deque[Entry] = deque()
         """Committed entries that might still wait for the apply thread."""
+        self._unapplied_bytes = 0
         self._forecast: PutForecast | None = None
         self._acked: dict[int, Sequence[Answer]] = {}
         """Maps the sequence number of a batch of puts to the responses that clients received before the batch was
@@ -89,12 +96,11 @@ class EarlyAcks:
             The batches whose responses are already known and can be sent to the clients now, and whether it is harmless
             to apply the entries later, because no client of this node waits for their results.
         """
-        unapplied, applied_index = self._unapplied, self._machine.applied_index
-        while unapplied and unapplied[0].index <= applied_index:
-            unapplied.popleft()
+        self._drop_applied()
         has_ours = is_urgent = False
         for entry in entries:
-            unapplied.append(entry)
+            self._unapplied.append(entry)
+            self._unapplied_bytes += len(entry.data)
             if entry.data.startswith(self._ours):
                 has_ours = True
             elif entry.kind is not EntryKind.COMMANDS or not entry.data.startswith(ORIGIN_TAG):
@@ -109,9 +115,15 @@ class EarlyAcks:
         """Return the batches that can be answered before they are applied, because the apply thread has begun a long
         operation.
         """
+        self._drop_applied()
         if not any(entry.data.startswith(self._ours) for entry in self._unapplied):
             return ()
         return self._acknowledge()
+
+    def _drop_applied(self) -> None:
+        unapplied, applied_index = self._unapplied, self._machine.applied_index
+        while unapplied and unapplied[0].index <= applied_index:
+            self._unapplied_bytes -= len(unapplied.popleft().data)
 
     def _acknowledge(self) -> Sequence[AppliedBatch]:
         """Return the batches that can be answered before they are applied. While another thread might change the state,
@@ -121,6 +133,8 @@ class EarlyAcks:
             return ()
         try:
             if self._forecast is None:
+                if self._unapplied_bytes > BACKLOG_BYTES_MAX:
+                    return ()
                 self._forecast = self._new_forecast()
             batches = self._forecast.responses(self._unapplied)
             for batch in batches:

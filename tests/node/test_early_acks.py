@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.node.early_acks import EarlyAcks, PutForecast
+from raftkv.node.early_acks import BACKLOG_BYTES_MAX, EarlyAcks, PutForecast
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry, EntryKind, Membership
@@ -269,3 +269,27 @@ def test_puts_acknowledged_before_a_defragmentation_are_still_expected(machine: 
         acks.allow_early_acks()
         acks.acknowledge()
         acks.go_on()
+
+
+def test_early_acks_pause_until_a_large_backlog_is_applied(machine: StateMachine) -> None:
+    acks = EarlyAcks(machine, wanted=US)
+    backlog = [batch(index, put(b"a", bytes(BACKLOG_BYTES_MAX // 4))) for index in range(1, 7)]
+    acks.committed(backlog)
+
+    acks.allow_early_acks()
+    assert not acks.acknowledge()
+    acks.go_on()
+    acks.verify(machine.apply(backlog[:4], wanted=US))
+
+    acks.allow_early_acks()
+    assert revisions(acks.acknowledge()) == [[6], [7]]
+
+
+def test_early_acks_continue_through_a_long_commit(machine: StateMachine) -> None:
+    acks = EarlyAcks(machine, wanted=US)
+    acks.allow_early_acks()
+
+    for index in range(1, 7):
+        batches, _ = acks.committed([batch(index, put(b"a", bytes(BACKLOG_BYTES_MAX // 4)))])
+
+        assert revisions(batches) == [[index + 1]]
