@@ -20,9 +20,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.config import ServerConfig
 from raftkv.errors import (
+    AUTH_FAILED,
     LEARNER_NOT_READY,
     NOT_A_LEARNER,
+    PERMISSION_DENIED,
     TOO_MANY_LEARNERS,
+    USER_NAME_EMPTY,
     ConfigError,
     DeadlineExceeded,
     FailedPrecondition,
@@ -71,8 +74,8 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
     members.
 
     Raises:
-        ConfigError: the URLs are malformed, or are not client URLs, or the configuration of this node does not fit the
-            cluster.
+        ConfigError: the URLs are malformed, or are not client URLs, the login is missing or wrong, or the
+            configuration of this node does not fit the cluster.
         RequestError: the cluster rejects this node, or no member answers in time.
     """
     loop = asyncio.get_running_loop()
@@ -100,6 +103,13 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
             except Unimplemented:
                 raise ConfigError(
                     f"--join: {join} does not serve clients; allowed are client URLs, usually with port 2379"
+                ) from None
+            except RequestError as error:
+                if error.message not in (USER_NAME_EMPTY, AUTH_FAILED, PERMISSION_DENIED):
+                    raise
+                raise ConfigError(
+                    "--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD "
+                    f"({error.message})"
                 ) from None
             await asyncio.sleep(LOOK_AGAIN_S)
 

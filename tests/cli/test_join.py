@@ -19,12 +19,13 @@ def servers(tmp_path):
         yield started
 
 
-def start(servers: Servers, name: str, *flags: str) -> Serving:
+def start(servers: Servers, name: str, *flags: str, environment: dict[str, str] | None = None) -> Serving:
     client, peer = servers.ports(2)
     return servers.run(
         *("--name", name, "--data-dir", str(servers.directory / name)),
         *("--listen-client-urls", f"http://127.0.0.1:{client}", "--listen-peer-urls", f"http://127.0.0.1:{peer}"),
         *flags,  # The last one of equal flags counts.
+        environment=environment,
     )
 
 
@@ -70,6 +71,17 @@ def test_a_malformed_join_url_is_refused_in_one_line(servers):
     refusal = servers.run("--data-dir", "d", "--join", "ftp://10.0.0.1").refusal(2)
 
     assert refusal.startswith("--join: ")
+
+
+@pytest.mark.parametrize("login", ["", "root:wrong", "reader:secret"], ids=["no login", "wrong password", "not root"])
+def test_joining_without_the_login_of_root_names_the_variables(servers, raftkv, login):
+    first = start(servers, "n1").ready()
+    for words in ("user add root:secret", "user add reader:secret", "user grant-role root root", "auth enable"):
+        assert raftkv("--endpoints", first.endpoint, *words.split()).code == 0
+
+    refusal = start(servers, "n2", "--join", first.endpoint, environment={"RAFTKV_USER": login}).refusal(2)
+
+    assert refusal.startswith("--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD")
 
 
 @pytest.fixture(scope="module")
