@@ -245,12 +245,15 @@ def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
         tokens=lambda: machine.tokens,
         token_ttl_s=config.auth_token_ttl_s,
         takes_certificates=config.tls.client_cert_auth,
-        jwt=None if config.auth_token == "simple" else _signed_tokens(config.auth_token),  # noqa: S105 - a kind of token
+        jwt=_signed_tokens(config.auth_token),
         audit=AuditLog(config.audit_log) if config.audit_log else None,
     )
 
 
 def _signed_tokens(flag: str) -> JsonWebTokens | None:
+    """Parse the flag `--auth-token`; None if tokens are not signed."""
+    if flag.partition(",")[0] in ("", "simple"):
+        return None
     from raftkv.server.services.jwt import tokens_of  # The package `cryptography` takes 3 MiB of memory.
 
     return tokens_of(flag)

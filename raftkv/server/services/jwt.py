@@ -98,15 +98,13 @@ class JsonWebTokens:
             return None
 
 
-def tokens_of(text: str) -> JsonWebTokens | None:
-    """Parse the flag `--auth-token`; None if tokens are not signed.
+def tokens_of(text: str) -> JsonWebTokens:
+    """Parse a value of the flag `--auth-token` that asks for signed tokens.
 
     Raises:
         ConfigError: the flag or a key file is invalid.
     """
     kind, _, rest = text.partition(",")
-    if kind in ("", "simple"):
-        return None
     options = dict(part.strip().partition("=")[::2] for part in rest.split(",") if part.strip())
     method = options.pop("sign-method", "")
     files = {name: options.pop(name, "") for name in ("pub-key", "priv-key")}

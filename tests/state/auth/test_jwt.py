@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from raftkv.errors import ConfigError, RequestError
-from raftkv.server.services.jwt import METHODS, JsonWebTokens, tokens_of
+from raftkv.server.services.jwt import METHODS, tokens_of
 from raftkv.state.auth import Caller
 from tests.server.grpc_api import Failed
 from tests.server.process import Servers
@@ -41,12 +41,6 @@ def key_files(directory: Path, method: str) -> tuple[Path, Path]:
     return private, public
 
 
-def made(text: str) -> JsonWebTokens:
-    found = tokens_of(text)
-    assert found is not None
-    return found
-
-
 def altered(token: str, **claims: Any) -> str:
     """The same signature with other claims."""
     head, body, signature = token.split(".")
@@ -57,8 +51,8 @@ def altered(token: str, **claims: Any) -> str:
 @pytest.mark.parametrize("method", METHODS)
 def test_a_jwt_is_accepted_only_with_a_valid_signature(method: str, tmp_path: Path) -> None:
     private, public = key_files(tmp_path, method)
-    signer = made(f"jwt,sign-method={method},pub-key={public},priv-key={private},ttl=1m")
-    reader = made(f"jwt,sign-method={method},{'priv' if method[:2] == 'HS' else 'pub'}-key={public}")
+    signer = tokens_of(f"jwt,sign-method={method},pub-key={public},priv-key={private},ttl=1m")
+    reader = tokens_of(f"jwt,sign-method={method},{'priv' if method[:2] == 'HS' else 'pub'}-key={public}")
 
     token = signer.sign("bob", 7)
 
@@ -73,7 +67,7 @@ def test_a_jwt_is_accepted_only_with_a_valid_signature(method: str, tmp_path: Pa
 def test_a_jwt_without_claims_or_signature_is_refused(tmp_path: Path) -> None:
     """etcd#15677: such a token crashed the server."""
     private, _ = key_files(tmp_path, "HS256")
-    tokens = made(f"jwt,sign-method=HS256,priv-key={private}")
+    tokens = tokens_of(f"jwt,sign-method=HS256,priv-key={private}")
     none = urlsafe_b64encode(b'{"alg":"none"}').rstrip(b"=").decode()
     claims = urlsafe_b64encode(b'{"username":"root","revision":9,"exp":9999999999}').rstrip(b"=").decode()
 
@@ -83,7 +77,7 @@ def test_a_jwt_without_claims_or_signature_is_refused(tmp_path: Path) -> None:
 
 def test_a_jwt_expires(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     private, _ = key_files(tmp_path, "HS256")
-    tokens = made(f"jwt,sign-method=HS256,priv-key={private},ttl=1h")
+    tokens = tokens_of(f"jwt,sign-method=HS256,priv-key={private},ttl=1h")
     token = tokens.sign("bob", 1)
 
     now = time.time()
@@ -96,7 +90,7 @@ def test_a_node_with_the_public_key_alone_cannot_sign_tokens(tmp_path: Path) -> 
     _, public = key_files(tmp_path, "ES256")
 
     with pytest.raises(RequestError, match="verify-only"):
-        made(f"jwt,sign-method=ES256,pub-key={public}").sign("bob", 1)
+        tokens_of(f"jwt,sign-method=ES256,pub-key={public}").sign("bob", 1)
 
 
 @pytest.mark.parametrize(
