@@ -29,6 +29,7 @@ import uvloop
 
 from benchmarks import measure
 from benchmarks.systems import described, json_option, note, preamble
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.lab.cluster.process import ProcessRef
 
@@ -146,18 +147,23 @@ def row(name: str, found: list[float]) -> dict[str, Any]:
 
 
 @click.command()
-@click.option("--rate", type=click.FloatRange(1), default=500, show_default=True, help="Requests per second.")
+@click.option("--rate", type=FiniteRange(1), default=500, show_default=True, help="Requests per second.")
 @click.option("--connections", type=click.IntRange(1), default=16, show_default=True)
 @click.option(
     "--seconds",
-    type=click.FloatRange(5),
+    type=FiniteRange(5),
     default=60,
     show_default=True,
     help="Duration of the whole measurement, in seconds.",
 )
 @json_option
 def main(rate: float, connections: int, seconds: float, as_json: bool) -> None:
-    """Measure a web application with and without a raftkv member on the same host."""
+    """Measure a web application with and without a raftkv member on the same host.
+
+    \b
+    python -m benchmarks.beside
+    python -m benchmarks.beside --rate 2000 --seconds 120
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"]) | {"load": f"{rate:g} requests/s on {connections} connections"}
     port = port_of(*hold_ports(1))
     hosts = ",".join(f"{address}:{port}" for address in ADDRESSES)

@@ -29,6 +29,7 @@ import click
 from benchmarks import measure
 from benchmarks.h2load import H2load, framed, parse_summary
 from benchmarks.systems import against_option, chosen, described, json_option, note, preamble, running, turns
+from raftkv.cli.options import FiniteRange
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.grpc_status import CallEnded, NotConnected
 from raftkv.pb import paths, rpc_pb2
@@ -290,7 +291,7 @@ def report(result: dict[str, Any]) -> str:
 )
 @click.option(
     "--seconds",
-    type=click.FloatRange(0.5),
+    type=FiniteRange(0.5),
     default=2,
     show_default=True,
     help="Duration of the measurement of each call, in seconds.",
@@ -313,7 +314,13 @@ def main(
     beside: bool,
     as_json: bool,
 ) -> None:
-    """Measure the calls per second of every kind, on the leader of three nodes."""
+    """Measure the calls per second of every kind, on the leader of three nodes.
+
+    \b
+    python -m benchmarks.calls --against etcd
+    python -m benchmarks.calls --call count --call range-100
+    python -m benchmarks.calls --against etcd --beside
+    """  # noqa: D301 - click reads the \b
     if re.fullmatch(r"[1-9]\d*x[1-9]\d*", connections) is None:
         raise click.BadParameter(f"{connections!r} is not like 50x4", param_hint="--connections")
     clients, streams = map(int, connections.split("x"))

@@ -90,7 +90,12 @@ async def compare(cluster: LocalCluster, count: int) -> dict[str, Any]:
 )
 @json_option
 def main(keys: int, as_json: bool) -> None:
-    """Compare the cost of keys that expire with the cost of plain keys."""
+    """Compare the cost of keys that expire with the cost of plain keys.
+
+    \b
+    python -m benchmarks.expiring
+    python -m benchmarks.expiring --keys 10000
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"])
     with running("raftkv") as cluster:
         result |= uvloop.run(compare(cluster, keys))

@@ -60,7 +60,12 @@ def first_writes(python: str, scratch: Path, clock: Callable[[], float]) -> list
 @click.command()
 @json_option
 def main(as_json: bool) -> None:
-    """Measure the time from `pip install` to the first replicated write on three hosts."""
+    """Measure the time from `pip install` to the first replicated write on three hosts.
+
+    \b
+    python -m benchmarks.first_write
+    python -m benchmarks.first_write --json
+    """  # noqa: D301 - click reads the \b
     result: dict[str, Any] = preamble(["raftkv"])
     with tempfile.TemporaryDirectory(dir=measure.scratch_directory(), ignore_cleanup_errors=True) as scratch:
         wheels = Path(scratch).absolute() / "wheels"

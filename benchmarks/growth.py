@@ -38,6 +38,7 @@ from benchmarks.systems import (
     running,
     turns,
 )
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
 DISK_BYTES_A_KEY = 1_500
@@ -239,9 +240,7 @@ def check_disk(keys: int) -> None:
     show_default=True,
     help="Numbers of keys to measure, one after the other.",
 )
-@click.option(
-    "--seconds", type=click.FloatRange(1), default=5, show_default=True, help="Duration of each load, in seconds."
-)
+@click.option("--seconds", type=FiniteRange(1), default=5, show_default=True, help="Duration of each load, in seconds.")
 @click.option("--repeats", type=click.IntRange(1), default=1, show_default=True, help="Number of runs on each system.")
 @json_option
 def main(against: str | None, sizes: list[int], seconds: float, repeats: int, as_json: bool) -> None:

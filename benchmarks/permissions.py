@@ -26,6 +26,7 @@ from benchmarks import measure
 from benchmarks.load import KEYS, Load, Seen, compact_cluster, fill_cluster, load_cluster
 from benchmarks.stores import key_of
 from benchmarks.systems import described, json_option, note, preamble, running
+from raftkv.cli.options import FiniteRange
 from raftkv.client.transport.login import Login
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import signed_in
@@ -138,9 +139,7 @@ def row(operation: str, client: str, runs: dict[bool, list[Run]]) -> dict[str, A
     help="Client to use: raftkv's own client, or a plain grpc.aio client.",
 )
 @click.option("--callers", type=click.IntRange(1), default=1000, show_default=True)
-@click.option(
-    "--seconds", type=click.FloatRange(1), default=5, show_default=True, help="Duration of each run, in seconds."
-)
+@click.option("--seconds", type=FiniteRange(1), default=5, show_default=True, help="Duration of each run, in seconds.")
 @click.option(
     "--repeats",
     type=click.IntRange(1),
@@ -159,7 +158,12 @@ def main(
     repeats: int,
     as_json: bool,
 ) -> None:
-    """Measure what permissions cost. The exit status is 1 if there was an error."""
+    """Measure what permissions cost. The exit status is 1 if there was an error.
+
+    \b
+    python -m benchmarks.permissions
+    python -m benchmarks.permissions --operation get --roles 10
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"]) | {"load": f"{callers} callers, {roles} roles with {ranges} ranges each", "rows": []}
     with running("raftkv") as cluster:
         endpoints = measure.endpoints_leader_first(cluster)

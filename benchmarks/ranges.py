@@ -144,11 +144,18 @@ def measure_ways(endpoint: str, pid: int, keys: int, repeats: int) -> list[dict[
     ]
 
 
-@click.command(help=__doc__)
+@click.command()
 @click.option("--keys", default=1_000_000, show_default=True)
 @click.option("--repeats", default=3, show_default=True)
 @json_option
 def main(keys: int, repeats: int, as_json: bool) -> None:
+    """Measure the time and the memory for reading a long range, as a stream and in pages. In the results, `client` is
+    raftkv's Python client, and `slow` is a stream whose reader pauses after each message.
+
+    \b
+    python -m benchmarks.ranges
+    python -m benchmarks.ranges --keys 100000 --repeats 1
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"])
     with running("raftkv") as cluster:
         leader = cluster.wait_for_leader()

@@ -229,7 +229,12 @@ def many_losses(rounds: int, seed: int) -> dict[str, Any]:
 )
 @json_option
 def main(rounds: int, seed: int, keys: int, as_json: bool) -> None:
-    """Measure how fast spares replace lost voters, and look for lost writes."""
+    """Measure how fast spares replace lost voters, and look for lost writes.
+
+    \b
+    python -m benchmarks.replacement --rounds 5
+    python -m benchmarks.replacement --rounds 100 --seed 2
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"])
     result |= {"one_loss": one_loss(keys), "many_losses": many_losses(rounds, seed)}
     path = measure.keep("replacement", result)

@@ -26,6 +26,7 @@ from benchmarks.load import KEYS, Load, Run, fill_cluster, run_load
 from benchmarks.plots import SERIES, Line, lines, panels, save
 from benchmarks.stores import FAILURES, OwnStore, failure_text
 from benchmarks.systems import COMMANDS, described, json_option, note, preamble, running
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
 RATE_SHARE_MIN = 0.9
@@ -157,7 +158,7 @@ def plot(samples: Sequence[dict[str, Any]], path: Path) -> Path:
 @click.command()
 @click.option(
     "--minutes",
-    type=click.FloatRange(min=0.1),
+    type=FiniteRange(min=0.1),
     default=30,
     show_default=True,
     help="Duration of the constant load, in minutes.",
@@ -165,7 +166,7 @@ def plot(samples: Sequence[dict[str, Any]], path: Path) -> Path:
 @click.option(
     "--load",
     "share",
-    type=click.FloatRange(min=0, max=1, min_open=True),
+    type=FiniteRange(min=0, max=1, min_open=True),
     default=0.7,
     show_default=True,
     help="Load as a share of the maximum rate, which is measured first. With 1, the rate has no limit.",
@@ -174,13 +175,13 @@ def plot(samples: Sequence[dict[str, Any]], path: Path) -> Path:
     "--callers", type=click.IntRange(1), default=1000, show_default=True, help="Number of concurrent callers."
 )
 @click.option("--operation", type=click.Choice(["put", "mixed"]), default="put", show_default=True)
-@click.option("--every", type=click.FloatRange(0.5), default=5, show_default=True, help="Seconds between samples.")
+@click.option("--every", type=FiniteRange(0.5), default=5, show_default=True, help="Seconds between samples.")
 @click.option(
-    "--compact-every", type=click.FloatRange(0.5), default=10, show_default=True, help="Seconds between compactions."
+    "--compact-every", type=FiniteRange(0.5), default=10, show_default=True, help="Seconds between compactions."
 )
 @click.option(
     "--calibrate",
-    type=click.FloatRange(1),
+    type=FiniteRange(1),
     default=60,
     show_default=True,
     help="Duration of the measurement of the maximum rate, in seconds.",

@@ -29,6 +29,7 @@ from benchmarks import measure
 from benchmarks.measured_node import MARK
 from benchmarks.permissions import PASSWORD, Auth
 from benchmarks.systems import QUOTA_BYTES, described, json_option, note, preamble
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import auth_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
@@ -290,21 +291,26 @@ def longest(node: Node, scenario: Callable[[Node], Iterator[str]]) -> Iterator[d
 )
 @click.option(
     "--scale",
-    type=click.FloatRange(0.001, 10),
+    type=FiniteRange(0.001, 10),
     default=1.0,
     show_default=True,
     help="Factor for the number of keys, watches and clients in all scenarios.",
 )
 @click.option(
     "--limit-ms",
-    type=click.FloatRange(1),
+    type=FiniteRange(1),
     default=50.0,
     show_default=True,
     help="Maximum duration of one step, in milliseconds.",
 )
 @json_option
 def main(names: tuple[str, ...], scale: float, limit_ms: float, as_json: bool) -> None:
-    """Measure the longest steps of a node. The exit status is 1 if a step exceeds the limit."""
+    """Measure the longest steps of a node. The exit status is 1 if a step exceeds the limit.
+
+    \b
+    python -m benchmarks.steps
+    python -m benchmarks.steps --scenario ranges --scale 0.1
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"]) | {"limit_ms": limit_ms, "scale": scale, "rows": []}
     command = [sys.executable, "-m", "benchmarks.measured_node", "serve"]
     flags = ["--quota-backend-bytes", str(QUOTA_BYTES)]

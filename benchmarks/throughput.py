@@ -40,6 +40,7 @@ from benchmarks.systems import (
     running,
     turns,
 )
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.client_tls import ClientTls
 
@@ -292,14 +293,14 @@ def combinations_of(_ctx: click.Context, _parameter: click.Parameter, value: str
 )
 @click.option(
     "--seconds",
-    type=click.FloatRange(1),
+    type=FiniteRange(1),
     default=5,
     show_default=True,
     help="Duration of each run without its warm-up, in seconds.",
 )
 @click.option(
     "--warm-up",
-    type=click.FloatRange(0),
+    type=FiniteRange(0),
     default=1,
     show_default=True,
     help="Duration of the warm-up before each run, in seconds.",

@@ -29,6 +29,7 @@ import uvloop
 import raftkv
 from benchmarks import measure
 from benchmarks.systems import described, json_option, note, preamble
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
 
@@ -203,14 +204,20 @@ def summary(rounds: Sequence[Round], lost: int) -> dict[str, Any]:
 )
 @click.option(
     "--record-delay-ms",
-    type=click.FloatRange(0),
+    type=FiniteRange(0),
     default=0.0,
     help="Round-trip time to the tie-breaker's record, in milliseconds.",
 )
 @click.option("--sites", "has_sites", is_flag=True, help="Use four members at two sites instead of two members.")
 @json_option
 def main(rounds: int, record_delay_ms: float, has_sites: bool, as_json: bool) -> None:
-    """Measure the longest time without an acknowledged write when half of the members fail."""
+    """Measure the longest time without an acknowledged write when half of the members fail.
+
+    \b
+    python -m benchmarks.tie_breaker --rounds 100
+    python -m benchmarks.tie_breaker --record-delay-ms 50
+    python -m benchmarks.tie_breaker --sites
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"])
     with record(record_delay_ms) as url:
         flags = ("--tie-breaker", url)

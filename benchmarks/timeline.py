@@ -28,6 +28,7 @@ from benchmarks import measure
 from benchmarks.h2load import request_of
 from benchmarks.systems import QUOTA_BYTES, described, json_option, note, preamble
 from benchmarks.traced_node import MARK, Step
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.blocking_channel import Channel
 from raftkv.pb import paths, rpc_pb2
@@ -36,12 +37,17 @@ OPERATIONS: Final = ("put", "get", "event")
 WARM_UP_REQUESTS: Final = 50
 WAIT_S: Final = 30.0
 LEGEND: Final = """\
+The caller is a minimal gRPC client that makes unary calls. docs/architecture.md explains the steps of a request.
 Times are medians in microseconds since the caller sent the request; +µs is the time since the same node's previous step.
 Each row has its own median, so steps that are close together can appear in another order than they ran.
-"runs the core" and "core done" enclose the time in which the event loop passes events to the Raft core and carries out
-its outputs. "encodes a record", "writes and syncs" and "synced" are steps of the log thread.
-A put is answered before it is applied. After that, the node finds the watchers and encodes the event for them.
-A get is confirmed by a quorum, so one follower has no steps."""
+Between "runs the core" and "core done", a node passes new messages and requests to its Raft algorithm, and sends or
+saves the results. "encodes a record", "writes and syncs" and "synced" are steps of the thread that writes the log."""
+EXPLANATIONS: Final = {
+    "put": "The leader sends the entry to both followers, and responds when a quorum has synced it. The table ends with\n"
+    "the response, which is sent before the put is applied.",
+    "get": "The leader sends a heartbeat to one follower, whose response confirms the leadership. It then reads its state.",
+    "event": "The leader responds to the put, applies it, finds the watchers, and encodes the event for them.",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -189,14 +195,19 @@ def table(result: dict[str, Any]) -> Iterator[str]:
 )
 @click.option(
     "--pause-ms",
-    type=click.FloatRange(0),
+    type=FiniteRange(0),
     default=3.0,
     show_default=True,
     help="Pause before each request, in which the steps of the last request can end.",
 )
 @json_option
 def main(operations: tuple[str, ...], count: int, pause_ms: float, as_json: bool) -> None:
-    """Show where a single put, linearizable get or watch event spends its time, in all nodes."""
+    """Show where a single put, linearizable get or watch event spends its time, in all nodes.
+
+    \b
+    python -m benchmarks.timeline
+    python -m benchmarks.timeline --operation get --requests 1000
+    """  # noqa: D301 - click reads the \b
     result = preamble(["raftkv"]) | {"requests": count, "timelines": []}
     with traced_cluster() as (cluster, leader):
         for operation in operations or OPERATIONS:
@@ -206,7 +217,7 @@ def main(operations: tuple[str, ...], count: int, pause_ms: float, as_json: bool
     if not as_json:
         click.echo(f"\n{LEGEND}")
         for one in result["timelines"]:
-            click.echo("\n" + "\n".join(table(one)))
+            click.echo("\n".join(["", EXPLANATIONS[one["operation"]], *table(one)]))
 
 
 if __name__ == "__main__":

@@ -43,6 +43,7 @@ from benchmarks.systems import (
     turns,
 )
 from benchmarks.watchers import WAIT_S, Watchers, put_method, put_request, puts_at_rate
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
 WARM_UP_PUTS = 50
@@ -216,18 +217,18 @@ def plot_memory(result: dict[str, Any], systems: Sequence[str], path: Path) -> P
 )
 @click.option(
     "--rate",
-    type=click.FloatRange(min=1),
+    type=FiniteRange(min=1),
     default=None,
     help="Puts per second. With this flag, measure the nodes' memory over time instead of the latency.",
 )
 @click.option(
     "--minutes",
-    type=click.FloatRange(min=0.1),
+    type=FiniteRange(min=0.1),
     default=5,
     show_default=True,
     help="Duration of the measurement with --rate, in minutes.",
 )
-@click.option("--every", type=click.FloatRange(0.5), default=5, show_default=True, help="Seconds between samples.")
+@click.option("--every", type=FiniteRange(0.5), default=5, show_default=True, help="Seconds between samples.")
 @json_option
 def main(
     against: str | None,

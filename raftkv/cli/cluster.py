@@ -21,7 +21,7 @@ from rich.console import Console
 from rich.table import Table
 
 from raftkv.cli.clients import login_of_settings
-from raftkv.cli.options import settings_of
+from raftkv.cli.options import FiniteRange, settings_of
 from raftkv.errors import RaftkvError
 from raftkv.extras import import_server
 from raftkv.lab.cluster import SERVE, LocalCluster, NodeStatus, logs
@@ -270,7 +270,7 @@ def replace_member_of(name: str, cluster: LocalCluster) -> None:
 def load_option(command: Callable[..., Any]) -> Callable[..., Any]:
     return click.option(
         "--load",
-        type=click.FloatRange(0),
+        type=FiniteRange(0),
         default=500,
         show_default=True,
         help="Number of test writes per second while the nodes restart.",

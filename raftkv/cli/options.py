@@ -7,6 +7,7 @@ the subcommand, the value after the subcommand is used.
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 from collections.abc import Callable, Sequence
@@ -46,6 +47,16 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # Not generic in old
             above = "" if self.zero else " above zero"
             self.fail(f'"{value}" is not a duration{above}, such as 300ms, 5s or 1m30s', param, ctx)
         return seconds
+
+
+class FiniteRange(click.FloatRange):
+    """A range of numbers that rejects `nan` and `inf`, which `click.FloatRange` accepts."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        number: float = super().convert(value, param, ctx)
+        if not math.isfinite(number):
+            self.fail(f"{value} is not a finite number.", param, ctx)
+        return number
 
 
 class Integer(click.ParamType):  # type: ignore[type-arg]

@@ -1,0 +1,47 @@
+"""The command lines of the benchmarks."""
+
+import importlib
+import subprocess
+import sys
+from pathlib import Path
+
+import click
+import pytest
+from click.testing import CliRunner
+
+ROOT = Path(__file__).parents[2]
+NAMES = sorted(path.stem for path in (ROOT / "benchmarks").glob("*.py") if "@click.command" in path.read_text())
+
+
+def command(name):
+    return importlib.import_module(f"benchmarks.{name}").main
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_help_of_a_benchmark_has_examples_with_existing_flags(name):
+    lines = CliRunner().invoke(command(name), ["--help"]).output.splitlines()
+
+    examples = [line.split() for line in lines if line.strip().startswith(f"python -m benchmarks.{name}")]
+
+    assert examples
+    flags = {flag for option in command(name).params for flag in option.opts}
+    assert {word for example in examples for word in example if word.startswith("--")} <= flags
+
+
+@pytest.mark.parametrize("text", ["nan", "inf"])
+def test_benchmarks_refuse_numbers_that_are_not_finite(text):
+    options = [option for name in NAMES for option in command(name).params if "float" in option.type.name]
+
+    assert options
+    for option in options:
+        with pytest.raises(click.BadParameter):
+            option.type.convert(text, option, None)
+
+
+def test_a_benchmark_without_its_packages_says_how_to_install_them():
+    ended = subprocess.run(
+        [sys.executable, "-S", "-m", "benchmarks.timeline"], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+
+    assert ended.returncode == 1
+    assert ended.stderr.endswith("numpy, uvloop: pip install '.[server,dev]'\n")
