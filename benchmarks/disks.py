@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-DISK_BYTES = 512 * 1024 * 1024
+DISK_BYTES = 1 << 30
+"""Room for the data of one round of a benchmark, for a snapshot of this data, and for the log."""
 UMOUNT_WAIT_S = 10.0
 
 

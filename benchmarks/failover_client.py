@@ -36,6 +36,11 @@ OPTIONS = (
     ("grpc.min_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 500),
 )
+SMALL_VALUE_BYTES = 256
+LARGE_VALUES_BYTES_MAX = 128 << 20
+"""After this total size, a writer of large values continues with small ones. Otherwise, a fast cluster would fill the
+disks of its healthy nodes during a fault.
+"""
 
 
 class EtcdClient:
@@ -119,7 +124,7 @@ class EtcdClient:
 class Writer:
     """A client that makes one put after the other, and records the time of each acknowledgement."""
 
-    def __init__(self, client: EtcdClient, prefix: bytes, *, value_bytes: int = 256) -> None:
+    def __init__(self, client: EtcdClient, prefix: bytes, *, value_bytes: int = SMALL_VALUE_BYTES) -> None:
         self._client = client
         self._prefix = prefix
         self._value = b"v" * value_bytes
@@ -138,6 +143,8 @@ class Writer:
         while self._going:
             self._next += 1
             key = b"%s%08d" % (self._prefix, self._next)
+            if self._next * len(self._value) > LARGE_VALUES_BYTES_MAX:
+                self._value = self._value[:SMALL_VALUE_BYTES]
             try:
                 await self._client.put(key, self._value, timeout_s=PUT_DEADLINE_S)
             except grpc.aio.AioRpcError as error:
