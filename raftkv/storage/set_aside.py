@@ -67,7 +67,7 @@ def set_aside(data_dir: Path, *, kind: str, reason: str) -> Path | None:
         names = [name for name in _DATA if os.path.lexists(data_dir / name)]
         if not names:
             return None
-        target = data_dir / SET_ASIDE / f"{time.strftime('%Y-%m-%dT%H-%M-%SZ', time.gmtime())}-{kind}"
+        target = _free_target(data_dir, kind, names)
         target.mkdir(mode=0o700, parents=True, exist_ok=True)
         (target / REASON_FILE).write_text(f"{reason}\n")
         for name in names:
@@ -86,6 +86,16 @@ def list_set_aside(data_dir: Path) -> list[SetAside]:
     """
     with disk_errors(data_dir / SET_ASIDE):
         return [SetAside(path, _bytes_on_disk(path), _reason(path)) for path in _kept(data_dir)]
+
+
+def _free_target(data_dir: Path, kind: str, names: list[str]) -> Path:
+    """Return a subdirectory that contains none of these names. Data can be set aside twice within one second."""
+    first = target = data_dir / SET_ASIDE / f"{time.strftime('%Y-%m-%dT%H-%M-%SZ', time.gmtime())}-{kind}"
+    number = 1
+    while any(os.path.lexists(target / name) for name in names):
+        number += 1
+        target = first.with_name(f"{first.name}-{number}")
+    return target
 
 
 def _make_room(data_dir: Path, *, needed: int) -> None:

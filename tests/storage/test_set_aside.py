@@ -65,3 +65,15 @@ def test_a_member_can_return_after_an_interrupted_write_of_the_peers_identities(
     set_aside(tmp_path, kind="damaged", reason="")
 
     DataDir.open(tmp_path, create=Identity(1, 3, "n1")).close()
+
+
+def test_data_can_be_set_aside_twice_within_one_second(tmp_path, monkeypatch):
+    monkeypatch.setattr("raftkv.storage.set_aside.time.gmtime", lambda: (2026, 1, 1, 0, 0, 0, 3, 1, 0))
+
+    for reason in ("first", "second"):
+        (tmp_path / "wal").mkdir()
+        (tmp_path / "wal" / "segment").write_text(reason)
+        set_aside(tmp_path, kind="damaged", reason=reason)
+
+    kept = [(one.reason, (one.path / "wal" / "segment").read_text()) for one in list_set_aside(tmp_path)]
+    assert kept == [("first", "first"), ("second", "second")]
