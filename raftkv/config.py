@@ -192,6 +192,8 @@ class ServerConfig:
     """Maximum age of the key history, in seconds; 0 disables automatic compaction by age."""
     auto_compaction_revisions: int = 0
     """Number of revisions that automatic compaction keeps; 0 disables automatic compaction by number."""
+    limit_history: bool = False
+    """Whether to compact before the history fills the quota, and after an hour if no other retention is set."""
     corrupt_check_time_s: float = 3600.0
     """Interval, in seconds, at which the leader compares the data of all members; 0 disables these checks. To compare
     their data, members compute a hash, which keeps one thread of each member busy for about two seconds per million
@@ -340,6 +342,11 @@ class ServerConfig:
             raise ConfigError(
                 f"--peer-dial: {unknown[0]!r} is no member; --initial-cluster names {', '.join(self.members_by_name)}"
             )
+
+    @property
+    def has_retention(self) -> bool:
+        """Whether `--auto-compaction-retention` turns on automatic compaction."""
+        return bool(self.auto_compaction_s or self.auto_compaction_revisions)
 
     @property
     def peer_urls(self) -> tuple[str, ...]:

@@ -102,6 +102,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         watch_progress_notify_interval_s=flags["watch_progress_notify_interval"],
         auto_compaction_s=retention_s,
         auto_compaction_revisions=revisions,
+        limit_history=flags["limit_history"],
         corrupt_check_time_s=flags["corrupt_check_time"],
         log_level="debug" if flags["debug"] else flags["log_level"],
         log_outputs=_words(flags["log_outputs"]),

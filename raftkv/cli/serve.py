@@ -342,6 +342,13 @@ class ServeCommand(click.Command):
     help="Auto compaction: how much key history to keep, as a time or a number of revisions; 0: keep everything.",
 )
 @flag(
+    "--limit-history",
+    cls=Flag,
+    default=False,
+    help="Compact the key history before it fills the quota. Unless --auto-compaction-retention is set, also compact "
+    "history that is older than an hour.",
+)
+@flag(
     "--corrupt-check-time",
     etcd_name="--experimental-corrupt-check-time",
     default="1h",

@@ -37,7 +37,7 @@ from raftkv.node.watchdogs import DiskSpace, HealthMonitor
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.raft.types import NodeId
-from raftkv.server.background.compaction import AutoCompaction, compaction_plan
+from raftkv.server.background.compaction import AutoCompaction, compaction_plans
 from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.background.memory import LongCollections, keep_giving_back
 from raftkv.server.background.publish import publish
@@ -305,8 +305,8 @@ class Server:
         self._in_background(self._gate.keep_users_fresh(), "raftkv-users")
         check = CorruptionCheck(self.node, interval_s=config.corrupt_check_time_s, ask=self._hash_of)
         self._in_background(check.run(), "raftkv-corruption")
-        if (plan := compaction_plan(config)) is not None:
-            machine = self._machine
+        machine = self._machine
+        for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use):
             compaction = AutoCompaction(
                 self.node,
                 plan,

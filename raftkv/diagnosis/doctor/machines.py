@@ -98,7 +98,7 @@ def _space(report: NodeReport) -> Iterator[Finding]:
             check="space",
             what=f"the database of {report.name} has {storage.database_bytes_in_use / storage.quota_bytes:.0%} of its quota",
             why="beyond it all members refuse puts",
-            mend=f"raftkv compaction {report.header.revision}; --auto-compaction-retention does that by itself",
+            mend=f"raftkv compaction {report.header.revision}; --limit-history does that by itself",
         )
     wanted = min(FREE_BYTES_MIN, FREE_SHARE_MIN * storage.total_bytes)
     if storage.total_bytes and storage.free_bytes < wanted:
@@ -130,7 +130,7 @@ def _history(report: NodeReport) -> Iterator[Finding]:
         what=f"{storage.history_share:.0%} of the database of {report.name} is history, and nothing compacts it",
         why="it grows until the quota is reached, and then all members refuse puts",
         mend=f"raftkv compaction {report.header.revision}; to have it done, restart the members, one by one, with "
-        "--auto-compaction-retention=24h",
+        "--limit-history",
     )
 
 

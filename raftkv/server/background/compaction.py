@@ -1,7 +1,9 @@
-"""Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`).
+"""Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`, `--limit-history`).
 
     `periodic`    keeps the history of a period, and compacts every hour, or once per period if the period is shorter.
     `revision`    keeps the history of a number of revisions, and compacts every five minutes.
+
+With `--limit-history`, a second plan compacts whenever the database has grown towards its quota. etcd has no such plan.
 
 Only the leader compacts. In the mode `periodic`, every node records the store's revision ten times between two
 compactions. A new leader reads from the store which revision was compacted last, and continues from there. A node loses
@@ -28,6 +30,7 @@ from raftkv.errors import Compacted, RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
+from raftkv.server.background.space import CLEAR_AT
 from raftkv.server.services.context import Context
 from raftkv.server.services.dispatch import submit_command
 from raftkv.state.auth import THE_NODE
@@ -39,6 +42,11 @@ BY_REVISION_S = 300.0
 LOOKS = 10
 """Number of times that a node records the store's revision between two compactions."""
 CHANGE_S = 5.0
+BY_SIZE_S = 0.25
+GROWTH_SHARE = 1 / 8
+"""Fraction of the free space below the quota that the database may fill between two compactions."""
+COMMITS_AHEAD = 4
+"""If this number of commits like the latest one would fill the quota, no history is kept."""
 
 
 class Plan(Protocol):
@@ -114,11 +122,52 @@ class ByRevision:
         pass
 
 
-def compaction_plan(config: ServerConfig) -> Plan | None:
-    """Return the compaction plan that the node's flags ask for; None if automatic compaction is off."""
-    if config.auto_compaction_s:
-        return Periodic(config.auto_compaction_s)
-    return ByRevision(config.auto_compaction_revisions) if config.auto_compaction_revisions else None
+class BySize:
+    """Plans compactions that keep the history from filling the quota. `in_use` returns the size of the database at its
+    last commit, in bytes.
+
+    The size does not show how much of the database is history. The plan therefore measures the growth since the last
+    compaction, and removes the older half of the revisions when the growth has used a share of the free space. The
+    fuller the database is, the more often this happens.
+    """
+
+    look_s = BY_SIZE_S
+
+    def __init__(self, quota_bytes: int, in_use: Callable[[], int]) -> None:
+        self._full_bytes = CLEAR_AT * quota_bytes
+        """Above this size, the alarm NOSPACE does not end, so deleted keys must be compacted without any growth."""
+        self._in_use = in_use
+        self._last_bytes = in_use()
+        self._least_bytes = 0
+        """Smallest size since the last compaction. It is 0 after a restart, because all data might be history."""
+        self._compacted: int | None = None
+
+    def due(self, now_s: float, revision: int, compacted: int, *, leads: bool) -> int:
+        size = self._in_use()
+        commit_bytes, self._last_bytes = max(size - self._last_bytes, 0), size
+        is_newly_compacted = self._compacted not in (None, compacted)
+        self._least_bytes = size if is_newly_compacted else min(self._least_bytes, size)
+        self._compacted = compacted
+        if revision <= compacted:
+            return 0
+        if size + COMMITS_AHEAD * commit_bytes >= self._full_bytes:
+            return revision
+        if size - self._least_bytes >= GROWTH_SHARE * (self._full_bytes - self._least_bytes):
+            return (max(compacted, 0) + revision + 1) // 2
+        return 0
+
+    def done(self, now_s: float) -> None:
+        pass
+
+
+def compaction_plans(config: ServerConfig, *, in_use: Callable[[], int]) -> list[Plan]:
+    """Return the compaction plans that the node's flags ask for. `in_use` returns the size of the database in bytes."""
+    plans: list[Plan] = [BySize(config.quota_backend_bytes, in_use)] if config.limit_history else []
+    if config.auto_compaction_revisions:
+        plans.append(ByRevision(config.auto_compaction_revisions))
+    elif config.auto_compaction_s or config.limit_history:
+        plans.append(Periodic(config.auto_compaction_s or HOUR_S))
+    return plans
 
 
 class AutoCompaction:

@@ -108,7 +108,7 @@ class ReportService:
                 heartbeat_interval=self._config.heartbeat_interval_ms / 1000,
                 election_timeout=self._config.election_timeout_ms / 1000,
                 drills=self._config.enable_drills,
-                compacts=bool(self._config.auto_compaction_s or self._config.auto_compaction_revisions),
+                compacts=self._config.limit_history or self._config.has_retention,
             ),
             storage=self._storage(await self._history.look()),
             certificates=self._certificates.now(),
