@@ -21,7 +21,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-import logging
 import threading
 import time
 from abc import abstractmethod
@@ -36,28 +35,20 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.coordination.home import repeated
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, log, retried_while_busy
 from raftkv.client.scheduling.leading import cancelled_when_lost
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text
 from raftkv.client.sending import BlockingSender, SendingClient, blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
-from raftkv.client.values import RangeResult
+from raftkv.client.values import RangeResult, TxnResult
 from raftkv.errors import Cancelled, ConfigError, LeaseLost, RequestError
 from raftkv.pb import rpc_pb2
-
-log: Final = logging.getLogger("raftkv.jobs")
-"""The logger `raftkv.jobs` has no handler of its own. In programs that do not configure logging, Python therefore
-prints the errors of jobs.
-"""
 
 OnCrash = Literal["repeat", "skip"]
 """What to do if the process that runs a job dies, or if the job raises an exception."""
 
-ATTEMPTS_MAX: Final = 5
-"""Maximum number of attempts to run a job for one period. Without a limit on attempts, a job that crashes its process
-would block the schedule for ever.
-"""
 LOOK_S: Final = 60.0
 """Maximum time between two checks of the system clock, because an administrator might change the clock."""
 RETRY_S: Final = 1.0
@@ -223,10 +214,13 @@ class PeriodicJob:
         txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)), *writes)
         txn.otherwise(OPERATIONS.get(self.name), OPERATIONS.get(term.key))
         sender = self._client.sender
-        if txn.counters:
-            done = await commit(sender, txn, None)
-        else:
-            done = await sender.run(lambda _: repeated(sender.home, lambda: calls.txn(txn.request), sender.timeout))
+
+        async def send() -> TxnResult:
+            if txn.counters:
+                return await commit(sender, txn, None)
+            return await sender.run(lambda _: repeated(sender.home, lambda: calls.txn(txn.request), sender.timeout))
+
+        done = await retried_while_busy(send, timeout=sender.timeout, sender=sender)
         if done.succeeded:
             return done.revision
         found, leader = (response.first for response in done.responses if isinstance(response, RangeResult))

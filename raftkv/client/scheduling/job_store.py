@@ -41,10 +41,14 @@ class JobStore:
     """Creates the requests for one job queue."""
 
     def __init__(self, name: Key) -> None:
-        self.prefix = to_bytes(name, "name") + b"/"
+        self.name = to_bytes(name, "name")
+        self.prefix = self.name + b"/"
         self.jobs = self.prefix + b"jobs/"
         self.taken = self.prefix + b"taken/"
         self.failed = self.prefix + b"failed/"
+
+    def id_of(self, job: KeyValue) -> str:
+        return job.key[len(self.jobs) :].decode()
 
     def add(self, job_id: str, value: Value) -> rpc_pb2.PutRequest:
         """Add a job."""
@@ -97,13 +101,15 @@ class JobStore:
 
     def set_aside(self, job: KeyValue) -> rpc_pb2.TxnRequest:
         """Create a transaction that moves a job, with its value, to the failed jobs. The transaction also deletes the
-        worker's claim on the job.
+        worker's claim on the job. In any case, its last operation reads the failed job, so it can be repeated.
         """
         job_id = job.key[len(self.jobs) :]
         put = rpc_pb2.PutRequest(key=self.failed + job_id, value=job.value)
+        read = _range(rpc_pb2.RangeRequest(key=put.key))
         return rpc_pb2.TxnRequest(
             compare=[_unchanged(job)],
-            success=[_delete(job.key), _delete(self.taken + job_id), rpc_pb2.RequestOp(request_put=put)],
+            success=[_delete(job.key), _delete(self.taken + job_id), rpc_pb2.RequestOp(request_put=put), read],
+            failure=[read],
         )
 
     def retry(self, job_id: str, failed: KeyValue) -> rpc_pb2.TxnRequest:

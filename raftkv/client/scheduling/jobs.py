@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, Self
 
@@ -14,20 +14,15 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.coordination.home import to_its_end
 from raftkv.client.coordination.leasing import AsyncLease, AsyncLost, checked_ttl, checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
 from raftkv.client.scheduling.job_store import Claimed, JobStore, new_job_id
-from raftkv.client.scheduling.worker import ATTEMPTS_MAX, Worker
+from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient, blocking, described_by, finished
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnOperation
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.errors import LeaseLost, NotFound, RequestError
-from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
-
-log: Final = logging.getLogger("raftkv.jobs")
-"""The logger `raftkv.jobs` has no handler of its own. In programs that do not configure logging, Python therefore
-prints the errors of jobs.
-"""
 
 FOR_EVER_S: Final = 1e6
 
@@ -37,12 +32,12 @@ class TakenJob:
 
     Attributes:
         id: the ID of the job, which is the same for every attempt. Send this ID to other systems as an idempotency key.
-        attempt: number of this attempt, from 1.
+        attempt: number of this attempt, from 1. The count begins again when the job gets new attempts.
         item: key and value of the job.
     """
 
     def __init__(self, client: SendingClient, store: JobStore, worker: Worker, job: Claimed, lease: AsyncLease) -> None:
-        self.id = job.item.key[len(store.jobs) :].decode()
+        self.id = store.id_of(job.item)
         self.attempt = job.item.version - 1
         self.item = job.item
         self._client = client
@@ -88,7 +83,10 @@ class TakenJob:
 
     async def _finish(self, writes: tuple[TxnOperation, ...], timeout: float | None) -> None:
         """See `AsyncJob.done`."""
-        result = await commit(self._client.sender, self._store.finish(self._job).then(*writes), timeout)
+        sender, txn = self._client.sender, self._store.finish(self._job).then(*writes)
+        result = await retried_while_busy(
+            lambda: commit(sender, txn, timeout), timeout=sender.seconds(timeout), sender=sender, is_repeatable=False
+        )
         if not result.succeeded:
             (found,) = result.responses
             if isinstance(found, RangeResult) and found.first is not None and self._job.claim.is_same(found.first):
@@ -96,27 +94,21 @@ class TakenJob:
             raise LeaseLost(f"{self!r} is not ours any more: nothing was written")
         self._is_over = True
 
-    async def _return(self, timeout: float | None, *, pauses: bool = True) -> None:
-        """See `AsyncJob.fail`. With `pauses=False`, another worker can take the job at once, without a pause before the
-        next attempt.
-        """
+    async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: float | None = None) -> None:
+        """Return the job with `work`, which continues in the background after the timeout."""
         self._is_over = True
         sender = self._client.sender
         seconds = sender.seconds(timeout)
-        work = self._put_back if pauses else self._let_go
         await sender.run(lambda _: to_its_end(sender.home, work, patience_s=seconds))
 
-    async def _let_go(self) -> None:
-        claim = self._job.claim
-        await self._worker.transact(requests.leave(claim.key, claim.revision, lease=claim.lease))
-
-    async def _put_back(self) -> None:
+    async def _put_back(self, reason: str) -> None:
+        """See `AsyncJob.fail`."""
         if self.attempt >= ATTEMPTS_MAX:
-            await self._worker.transact(self._store.set_aside(self.item))
+            await self._worker.set_aside(self.item, reason)
             return
         expiry = self._client.sender.expiry
         while True:
-            lease = await expiry.take(2 ** (self.attempt - 1), timeout=FOR_EVER_S)
+            lease = await retried_while_busy(lambda: expiry.take(2 ** (self.attempt - 1), timeout=FOR_EVER_S))
             try:
                 await self._worker.transact(self._store.postpone(self._job, lease))
                 return
@@ -139,13 +131,18 @@ class TakenJob:
         # otherwise end one worker after the other without a message.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
             log.error("%r has failed", self, exc_info=error)
-            await self._return(None)
+            await self._return(partial(self._put_back, repr(error)))
             return True
-        await self._return(None, pauses=False)
+        if is_orderly(error):
+            await self._return(partial(self._worker.give_back, self._job))
+        elif self.attempt >= ATTEMPTS_MAX:
+            await self._return(partial(self._worker.set_aside, self.item, repr(error)))
+        else:
+            await self._return(partial(self._worker.release, self._job))
         return False
 
     def __repr__(self) -> str:
-        return f"<raftkv job {self.id} of {self._store.prefix[:-1]!r}, attempt {self.attempt} of {ATTEMPTS_MAX}>"
+        return f"<raftkv job {self.id} of {self._store.name!r}, attempt {self.attempt} of {ATTEMPTS_MAX}>"
 
 
 class AsyncJob(TakenJob):
@@ -187,7 +184,7 @@ class AsyncJob(TakenJob):
 
         If no server responds within the timeout, the client repeats the request in the background.
         """
-        await self._return(timeout)
+        await self._return(partial(self._put_back, "the worker called fail()"), timeout)
 
     async def __aenter__(self) -> Self:
         return self
@@ -251,12 +248,12 @@ class Jobs:
             except TimeoutError:
                 if not scope.expired():
                     raise
-            raise not_in_time(f"no job in {self._store.prefix[:-1]!r}", limit)
+            raise not_in_time(f"no job in {self._store.name!r}", limit)
 
         return self._client, self._store, self._worker, *await self._client.sender.run(take, is_repeatable=True)
 
     def __repr__(self) -> str:
-        return f"<raftkv queue {self._store.prefix[:-1]!r}>"
+        return f"<raftkv queue {self._store.name!r}>"
 
 
 class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):

@@ -11,13 +11,16 @@ import random
 import secrets
 import time
 from collections import deque
+from collections.abc import Callable
 from operator import index
-from typing import Final
+from typing import Final, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.coordination.home import EngineProvider, repeated
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.operation import Operation
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, log, retried_while_busy
 from raftkv.client.scheduling.job_store import PAGE, Claimed, JobStore
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import take_error
@@ -27,8 +30,10 @@ from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, LeaseLost, Not
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 
-ATTEMPTS_MAX: Final = 5
-"""Number of attempts after which a job is moved to the failed jobs."""
+T = TypeVar("T")
+
+RENEWAL_ATTEMPT: Final = 3
+"""A job that a worker gives back in this or a later attempt gets all its attempts again; see `Worker.give_back`."""
 
 SPREAD: Final = 4
 """If there are n other workers, a worker chooses its next job at random from the first `SPREAD` * n + 1 free jobs. If
@@ -82,8 +87,8 @@ class Worker:
         while True:
             revision, jobs = await self._find()
             for job in jobs:
-                if job.version > ATTEMPTS_MAX:  # The worker died during every attempt.
-                    await self._set_aside(job)
+                if job.version > ATTEMPTS_MAX:
+                    await self._set_aside_abandoned(job)
                     continue
                 # If a server fails, the next read of the queue waits until a server responds.
                 with contextlib.suppress(LeaseLost, Unavailable, DeadlineExceeded):
@@ -104,10 +109,51 @@ class Worker:
                 await self._wait_for_job(revision)
 
     async def transact(self, request: rpc_pb2.TxnRequest) -> TxnResult:
-        """Apply a repeatable transaction. If no server responds, the client sends the transaction again, without a time
-        limit.
+        """Apply a repeatable transaction. If no server responds or the node is busy, the client sends the transaction
+        again, without a time limit.
         """
-        return await repeated(self._home, lambda: calls.txn(request), math.inf)
+        return await self._send(lambda: calls.txn(request))
+
+    async def release(self, job: Claimed) -> None:
+        """Delete the claim on a job, so that another worker can begin the next attempt at once."""
+        await self.transact(requests.leave(job.claim.key, job.claim.revision, lease=job.claim.lease))
+
+    async def give_back(self, job: Claimed) -> None:
+        """Release a job that has not failed, and leave it at least three attempts.
+
+        The version of a key counts the attempts, and only a new key has a lower version. One transaction cannot delete
+        and create the same key, so a job gets new attempts by moving to the failed jobs and back. If the process is
+        killed between the two moves, the job stays there. A job therefore moves only when its attempts run short.
+        """
+        if job.item.version - 1 < RENEWAL_ATTEMPT:
+            await self.release(job)
+        elif (failed := await self._move_to_failed(job.item)) is not None:
+            job_id = self._store.id_of(job.item)
+            try:
+                await self.transact(self._store.retry(job_id, failed))
+            except (RequestError, asyncio.CancelledError):
+                log.error("job %s of %r was interrupted, and might be among the failed jobs", job_id, self._store.name)
+                raise
+
+    async def set_aside(self, job: KeyValue, reason: str) -> None:
+        """Move a job to the failed jobs, unless another worker has taken or finished it in the meantime."""
+        if await self._move_to_failed(job) is not None:
+            log.error(
+                "job %s of %r was moved to the failed jobs after %d attempts: %s",
+                self._store.id_of(job),
+                self._store.name,
+                job.version - 1,
+                reason,
+            )
+
+    async def _move_to_failed(self, job: KeyValue) -> KeyValue | None:
+        """Return the key of the job among the failed jobs; None if the job is not there."""
+        found = (await self.transact(self._store.set_aside(job))).responses[-1]
+        assert isinstance(found, RangeResult), f"{found!r} is not the result of a read"
+        return found.first
+
+    async def _send(self, make: Callable[[], Operation[T]]) -> T:
+        return await retried_while_busy(lambda: repeated(self._home, make, math.inf))
 
     def _granted(self) -> AsyncLease | None:
         granting = self._granting
@@ -126,7 +172,9 @@ class Worker:
         return await asyncio.shield(self._granting)
 
     async def _new_lease(self) -> AsyncLease:
-        return await AsyncLease(self._home, self._ttl, timeout=self._timeout, goes_with_client=True)
+        return await retried_while_busy(
+            lambda: AsyncLease(self._home, self._ttl, timeout=self._timeout, goes_with_client=True)
+        )
 
     async def _find(self) -> tuple[int, list[KeyValue]]:
         """Return the revision at which the queue was read, and some of the first jobs that no worker had taken at this
@@ -209,9 +257,9 @@ class Worker:
         with contextlib.suppress(RequestError):
             claimed = self._store.claimed(await claiming, lease, worker)
             if claimed is not None:
-                await self.transact(requests.leave(claimed.claim.key, claimed.claim.revision, lease=lease))
+                await self.give_back(claimed)
 
-    async def _set_aside(self, job: KeyValue) -> None:
-        item = await repeated(self._home, lambda: calls.get(job.key), math.inf)
+    async def _set_aside_abandoned(self, job: KeyValue) -> None:
+        item = await self._send(lambda: calls.get(job.key))
         if item is not None and item.mod_revision == job.mod_revision:
-            await self.transact(self._store.set_aside(item))
+            await self.set_aside(item, "the worker of the last attempt died or lost its lease")

@@ -14,7 +14,7 @@ import pytest
 
 import raftkv
 import raftkv.aio
-from raftkv.client.scheduling.every import ATTEMPTS_MAX
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX
 from raftkv.client.scheduling.periods import RunState
 from tests.support import WAIT_S
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import itertools
+import sys
 import threading
 import uuid
 from typing import Any
@@ -14,8 +16,9 @@ import pytest
 import raftkv
 import raftkv.aio
 from raftkv.client.operation import TXN, Operation
-from raftkv.client.scheduling.worker import ATTEMPTS_MAX
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX
 from raftkv.client.transport.engine import Engine
+from raftkv.errors import NO_SPACE, TOO_MANY_REQUESTS
 from raftkv.pb import rpc_pb2
 from tests.support import WAIT_S
 
@@ -168,7 +171,9 @@ def test_a_job_that_fails_is_tried_again_later(kv: raftkv.Client, name: str, cap
 
 
 @pytest.mark.parametrize("end", ["fail", "die"])
-def test_a_job_is_set_aside_after_five_attempts(kv: raftkv.Client, name: str, end: str) -> None:
+def test_a_job_is_set_aside_after_five_attempts(
+    kv: raftkv.Client, name: str, end: str, caplog: pytest.LogCaptureFixture
+) -> None:
     queue = kv.queue(name)
     job_id = queue.put("broken")
     for attempt in range(1, ATTEMPTS_MAX + 1):
@@ -185,6 +190,7 @@ def test_a_job_is_set_aside_after_five_attempts(kv: raftkv.Client, name: str, en
     failed = queue.failed()
 
     assert [(one, item.text) for one, item in failed.items()] == [(job_id, "broken")]
+    assert caplog.text.count(f"job {job_id} of b'{name}' was moved to the failed jobs after 5 attempts") == 1
     assert queue.count() == 0
     assert queue.retry(job_id)
     assert not queue.retry(job_id)
@@ -267,3 +273,96 @@ async def test_a_job_that_awaits_a_cancelled_task_does_not_end_its_worker(endpoi
                 break
 
     assert attempts == [1, 2]
+
+
+@pytest.mark.parametrize("stop", [SystemExit(), SystemExit(0), SystemExit(143), KeyboardInterrupt()], ids=repr)
+def test_a_job_survives_any_number_of_orderly_stops(kv: raftkv.Client, name: str, stop: BaseException) -> None:
+    queue = kv.queue(name)
+    job_id, jobs = queue.put("yearly"), []
+
+    for _ in range(2 * ATTEMPTS_MAX):
+        with pytest.raises(type(stop)), queue.get(timeout=WAIT_S) as job:  # noqa: PT012
+            jobs.append(job)
+            raise stop
+
+    assert (queue.count(), queue.failed()) == (1, {})
+    assert {(job.id, job.text) for job in jobs} == {(job_id, "yearly")}
+    assert max(job.attempt for job in jobs) == 3
+    assert [job.fencing_token for job in jobs] == sorted({job.fencing_token for job in jobs})
+
+
+async def test_a_job_survives_any_number_of_cancelled_workers(endpoint: str, name: str) -> None:
+    async def work() -> None:
+        async with await queue.get(timeout=WAIT_S):
+            worker.cancel()
+            await asyncio.Event().wait()
+
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name)
+        await queue.put("yearly")
+        for _ in range(ATTEMPTS_MAX + 1):
+            worker = asyncio.create_task(work())
+            await asyncio.wait((worker,))
+
+        assert (await queue.count(), await queue.failed()) == (1, {})
+
+
+def test_a_job_that_exits_with_an_error_uses_up_its_attempts(
+    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    queue = kv.queue(name)
+    job_id = queue.put("--no-such-option")
+
+    for _ in range(ATTEMPTS_MAX):
+        with pytest.raises(SystemExit), queue.get(timeout=WAIT_S):
+            sys.exit(2)
+
+    assert list(queue.failed()) == [job_id]
+    assert "failed jobs after 5 attempts: SystemExit(2)" in caplog.text
+
+
+def test_a_worker_that_lost_its_job_cannot_give_it_back(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    queue.put("render")
+    for _ in range(3):
+        former = queue.get(timeout=WAIT_S)
+        kv.delete(prefix=f"{name}/taken/")
+    current = queue.get(timeout=WAIT_S)
+
+    with pytest.raises(SystemExit), former:
+        sys.exit()
+
+    current.done()
+    assert kv.count(prefix=f"{name}/") == 0
+
+
+def reject_every_other_request(monkeypatch: pytest.MonkeyPatch, message: str) -> None:
+    perform, turns = Engine.perform, itertools.cycle((True, False))
+
+    async def reject(engine: Engine, operation: Operation[Any], timeout: float) -> Any:
+        if next(turns):
+            raise raftkv.ResourceExhausted(message, outcome=raftkv.Outcome.NOT_APPLIED)
+        return await perform(engine, operation, timeout)
+
+    monkeypatch.setattr(Engine, "perform", reject)
+
+
+async def test_a_worker_waits_for_a_busy_node(endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
+        queue = kv.queue(name, ttl=3600)
+        await queue.put("mail")
+
+        with monkeypatch.context() as patch:
+            reject_every_other_request(patch, TOO_MANY_REQUESTS)
+            async with await queue.get(timeout=WAIT_S) as job:
+                assert job.attempt == 1
+
+        assert await queue.count() == 0
+
+
+async def test_a_worker_reports_a_full_database(endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with raftkv.aio.connect(endpoint) as kv:
+        reject_every_other_request(monkeypatch, NO_SPACE)
+
+        with pytest.raises(raftkv.ResourceExhausted, match="space exceeded"):
+            await kv.queue(name).get(timeout=WAIT_S)
