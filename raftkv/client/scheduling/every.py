@@ -21,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import os
 import threading
 import time
 from abc import abstractmethod
@@ -183,6 +184,7 @@ class PeriodicJob:
         """Protects `_is_closed` and `_is_running`."""
         self._is_closed = False
         self._is_running = False
+        self._pid = os.getpid()
         schedules = client.sender.schedules
         other = schedules.get(self.name)
         if isinstance(other, PeriodicJob) and not other.is_closed():
@@ -198,8 +200,10 @@ class PeriodicJob:
         """Call the job."""
 
     def is_closed(self) -> bool:
-        """Return whether the schedule is closed. After a schedule is closed, this process must not call its job."""
-        return self._is_closed
+        """Return whether the schedule is closed. After a schedule is closed, this process must not call its job. In a
+        forked child process, the schedules of the parent are closed.
+        """
+        return self._is_closed or os.getpid() != self._pid
 
     async def write(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...] = ()) -> int:
         """Store the state of the schedule, if this process still leads and the stored state has not changed since the
@@ -304,7 +308,7 @@ class PeriodicJob:
             self._unconfirmed = None
             try:
                 run = await self._call(state, term, revision)
-                if not run.is_done:
+                if not run.is_done and os.getpid() == self._pid:
                     await run.finish(())
             except Exception:
                 term.require()  # Raises LeaseLost if another process repeats the run.

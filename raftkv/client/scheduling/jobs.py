@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from functools import partial
 from types import TracebackType
@@ -46,6 +47,8 @@ class TakenJob:
         self._job = job
         self._lease = lease
         self._is_over = False
+        self._entered_by = os.getpid()
+        """The process that has entered the `with` block. A child that is forked within the block also leaves it."""
 
     @property
     def value(self) -> bytes:
@@ -74,7 +77,7 @@ class TakenJob:
         return self._job.claim.revision
 
     def require(self) -> None:
-        """Raise an error if this client has noticed that the worker has lost the job.
+        """Raise an error if the worker's lease is lost, or belongs to the parent of this process. No request is sent.
 
         Raises:
             LeaseLost: this worker does not have the job any more.
@@ -120,6 +123,8 @@ class TakenJob:
         """Complete a job at the end of its `with` block, or return the job to the queue after an exception. Returns
         True if the exception was logged and must not be raised again.
         """
+        if os.getpid() != self._entered_by:
+            return False
         if error is None and not self._is_over:
             try:
                 await self._finish((), None)
@@ -187,6 +192,7 @@ class AsyncJob(TakenJob):
         await self._return(partial(self._put_back, "the worker called fail()"), timeout)
 
     async def __aenter__(self) -> Self:
+        self._entered_by = os.getpid()
         return self
 
     async def __aexit__(
@@ -216,6 +222,7 @@ class Job(TakenJob):
     fail = blocking(AsyncJob.fail)
 
     def __enter__(self) -> Self:
+        self._entered_by = os.getpid()
         return self
 
     def __exit__(
