@@ -39,6 +39,7 @@ from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, log, retried_while_busy
 from raftkv.client.scheduling.leading import cancelled_when_lost
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text
+from raftkv.client.scheduling.running import check_function, check_result
 from raftkv.client.sending import BlockingSender, SendingClient, blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
@@ -55,6 +56,8 @@ LOOK_S: Final = 60.0
 RETRY_S: Final = 1.0
 """Seconds to wait before a job is called again after its first failure. The pause doubles after every further failure.
 """
+BLOCKING_SHARE: Final = 1 / 3
+"""A warning is logged if a job blocks the event loop for this fraction of its TTL."""
 PAUSE_MIN_S: Final = 0.05
 PAUSE_MAX_S: Final = 1.0
 """Maximum pause, after a failed request, before this process tries again to lead the schedule."""
@@ -166,6 +169,7 @@ class PeriodicJob:
                 f"missed is {missed!r} and on_crash {on_crash!r}; "
                 f"allowed: {', '.join(get_args(Missed))}, and {', '.join(get_args(OnCrash))}"
             )
+        check_function(job)
         self.name = name or _name_of(job)
         self._client = client
         self._period_s = seconds_of(period)
@@ -350,14 +354,31 @@ class AsyncSchedule(PeriodicJob):
         taken = AsyncRun(self, term, run, revision)
         async with cancelled_when_lost(term.hold):
             try:
-                await settled(self._job(taken))
+                result = await settled(self._call_on_loop(taken))
             except asyncio.CancelledError as error:
                 if is_cancelled():
                     raise
                 # Nobody has cancelled this task, so the job has awaited another task that was cancelled. Without this
                 # conversion, the exception would end the schedule without a message.
                 raise RuntimeError("the job has awaited a cancelled task") from error
+        if not taken.is_done:
+            check_result(result, may_be_awaitable=True)
         return taken
+
+    def _call_on_loop(self, run: AsyncRun) -> object:
+        """Call the job. A plain function does all its work here, while no lease can be renewed."""
+        began = time.monotonic()
+        try:
+            return self._job(run)
+        finally:
+            if (blocked_s := time.monotonic() - began) > BLOCKING_SHARE * self._ttl:
+                log.warning(
+                    "%r has blocked the event loop for %.1f s, and is repeated if this exceeds its ttl of %d s; "
+                    "use a coroutine function, and asyncio.to_thread for blocking calls",
+                    self,
+                    blocked_s,
+                    self._ttl,
+                )
 
     async def close(self) -> None:
         """Start no new run, wait for a run in progress, and let another process lead the schedule. This method can be
@@ -397,9 +418,11 @@ class Schedule(PeriodicJob):
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = Run(self, term, run, revision)
         try:
-            self._job(taken)
+            result = self._job(taken)
         except (SystemExit, asyncio.CancelledError) as error:  # On a thread, these would end only the schedule.
             raise RuntimeError(f"the job has raised {error!r}") from error
+        if not taken.is_done:
+            check_result(result, may_be_awaitable=False)
         return taken
 
     @described_by(AsyncSchedule.close)

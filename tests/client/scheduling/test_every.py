@@ -7,7 +7,7 @@ import queue
 import sys
 import threading
 import uuid
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
 import pytest
@@ -189,9 +189,22 @@ async def coroutine(run: object) -> None:
     pass
 
 
+def generator(run: object) -> Iterator[None]:
+    yield
+
+
+async def asynchronous_generator(run: object) -> AsyncIterator[None]:
+    yield
+
+
 @pytest.mark.parametrize(
     ("job", "options", "text"),
     [
+        (None, {"name": "x"}, "job is None; allowed: a function"),
+        (lambda: None, {"name": "x"}, "must take the run as its only argument: too many"),
+        (lambda run, *, day: None, {"name": "x"}, "must take the run as its only argument: missing .*day"),
+        (generator, {}, "is a generator function"),
+        (asynchronous_generator, {}, "is a generator function"),
         (lambda _: None, {}, "has no name: pass name="),
         (coroutine, {}, "is asynchronous"),
         (print, {"missed": "some"}, "missed is 'some'"),
@@ -260,3 +273,44 @@ def test_a_run_that_is_done_refuses_further_writes(kv: raftkv.Client, name: str)
 
     assert state_of(kv, name).is_done
     assert kv.get(f"{name}-bob") is None
+
+
+@pytest.mark.parametrize("function", [coroutine, generator, asynchronous_generator])
+def test_a_run_whose_code_was_not_executed_is_not_done(
+    kv: raftkv.Client, name: str, function: Callable[[object], object], caplog: pytest.LogCaptureFixture
+) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    called = threading.Event()
+
+    def decorated(run: raftkv.Run) -> object:
+        called.set()
+        return function(run)
+
+    with kv.every("1d", decorated, name=name):
+        assert called.wait(WAIT_S)
+
+    assert not state_of(kv, name).is_done
+    assert "the job has returned <" in caplog.text
+
+
+async def test_a_run_that_returns_a_coroutine_without_awaiting_it_is_repeated(endpoint: str, name: str) -> None:
+    attempts: asyncio.Queue[int] = asyncio.Queue()
+
+    async def decorated(run: raftkv.aio.AsyncRun) -> object:
+        attempts.put_nowait(run.attempt)
+        return coroutine(run)
+
+    async with asyncio.timeout(WAIT_S), raftkv.aio.connect(endpoint) as kv, kv.every(1, decorated, name=name):
+        assert [await attempts.get() for _ in range(2)] == [1, 2]
+
+
+async def test_a_job_that_blocks_the_event_loop_is_reported(
+    node: str, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("raftkv.client.scheduling.every.BLOCKING_SHARE", 0)
+    ran = asyncio.Event()
+
+    async with asyncio.timeout(WAIT_S), raftkv.aio.connect(node) as kv, kv.every(1, lambda _: ran.set(), name=name):
+        await ran.wait()
+
+    assert "has blocked the event loop" in caplog.text
