@@ -36,10 +36,10 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.coordination.home import repeated
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, log, retried_while_busy
-from raftkv.client.scheduling.leading import cancelled_when_lost
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
+from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text
-from raftkv.client.scheduling.running import check_function, check_result
+from raftkv.client.scheduling.running import RunInProgress, check_function, check_result
 from raftkv.client.sending import BlockingSender, SendingClient, blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
@@ -77,13 +77,13 @@ class TakenRun:
         id: the ID of the run, which is the same for every attempt in this period. Send this ID to other systems as an
             idempotency key.
         at: time at which the period begins, in UTC.
-        attempt: number of this attempt, from 1.
+        attempt: number of this attempt, from 1. An attempt that an orderly stop has interrupted is not counted.
         lost: an event that is set when this process loses the leadership. If the leadership is lost, another process
             repeats the run.
     """
 
     def __init__(self, schedule: PeriodicJob, term: Any, state: RunState, revision: int) -> None:
-        self.id = f"{schedule.name}@{time_text(state.at)}"
+        self.id = _id_of(schedule.name, state)
         self.at = datetime.fromtimestamp(state.at, UTC)
         self.attempt = state.attempt
         self.lost = term.lost
@@ -266,6 +266,7 @@ class PeriodicJob:
                     # The lease expired while this process waited for the leadership. The method `_run` then waits for
                     # the leadership again.
                     return
+                log.info("process %s leads %r, and runs its job every %d s", this_process(), self, self._period_s)
                 self._pause_s = PAUSE_MIN_S
                 while not self.is_closed():
                     await self._next(term)
@@ -311,7 +312,7 @@ class PeriodicJob:
             revision = await self.write(term, known, state)
             self._unconfirmed = None
             try:
-                run = await self._call(state, term, revision)
+                run = await self._call_accompanied(state, term, revision)
                 if not run.is_done and os.getpid() == self._pid:
                     await run.finish(())
             except Exception:
@@ -322,6 +323,27 @@ class PeriodicJob:
             self._is_running = False
         if pause_s and not self.is_closed():
             await settled(term.lost.wait(pause_s))
+
+    async def _call_accompanied(self, state: RunState, term: Any, revision: int) -> TakenRun:
+        refund = self._refund(state, revision) if self._repeats else None
+        progress = RunInProgress(self._client.sender, _id_of(self.name, state), self._period_s, refund)
+        await progress.begin()
+        is_interrupted = False
+        try:
+            return await self._call(state, term, revision)
+        except BaseException as error:
+            is_interrupted = is_orderly(error)
+            raise
+        finally:
+            await progress.end(is_interrupted=is_interrupted and os.getpid() == self._pid)
+
+    def _refund(self, state: RunState, revision: int) -> rpc_pb2.TxnRequest:
+        """Create a transaction that takes back the attempt which began at `revision`. It has no effect once the run is
+        done or another process has begun an attempt.
+        """
+        put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(replace(state, attempt=state.attempt - 1)))
+        txn = TxnBuilder().when(KeyReference(self.name).mod_revision == revision)
+        return txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put))).request
 
     async def _pause(self, seconds: float) -> None:
         await self._client.sender.run(lambda _: asyncio.sleep(seconds))
@@ -438,6 +460,10 @@ class Schedule(PeriodicJob):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def _id_of(name: str, state: RunState) -> str:
+    return f"{name}@{time_text(state.at)}"
 
 
 def _name_of(job: Callable[[Any], Any]) -> str:

@@ -28,7 +28,8 @@ class RunState:
 
     Attributes:
         at: time at which the period of the run begins, in seconds since 1970.
-        attempt: number of the attempt, from 1; 0 for the period in which the schedule was created.
+        attempt: number of the attempt, from 1; 0 for the period in which the schedule was created, and after an orderly
+            stop during the first attempt.
         is_done: whether the run has finished; if False, an attempt has begun, but its end was not recorded.
         token: fencing token of the leader that has written this state.
     """

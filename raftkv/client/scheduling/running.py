@@ -1,12 +1,87 @@
-"""Checks the function of a periodic job: before the first run, and after each call."""
+"""Checks the function of a periodic job: before the first run, during each call, and after it."""
 
 from __future__ import annotations
 
+import asyncio
 import inspect
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
-from raftkv.errors import ConfigError
+from raftkv.client import calls
+from raftkv.client.coordination.home import CLEANUP_S
+from raftkv.client.operation import Operation
+from raftkv.client.scheduling.attempts import log
+from raftkv.client.sending import Sender
+from raftkv.client.transport.engine import Engine
+from raftkv.errors import Cancelled, ConfigError, RequestError
+from raftkv.pb import rpc_pb2
+
+
+class RunInProgress:
+    """Accompanies one call of a periodic job, as a task of the client (`LoopTask`). It warns when the call takes longer
+    than its period, and gives the attempt back if the client is closed during the call.
+
+    Args:
+        sender: sends the requests of the client.
+        run_id: names the run in warnings.
+        period_s: length of the period.
+        refund: a transaction after which this attempt does not count; None: it always counts.
+    """
+
+    def __init__(self, sender: Sender, run_id: str, period_s: int, refund: rpc_pb2.TxnRequest | None) -> None:
+        self._sender = sender
+        self._run_id = run_id
+        self._period_s = period_s
+        self._refund = refund
+        self._began = time.monotonic()
+        self._warn_after_s = period_s
+        self._warning: asyncio.Task[None] | None = None
+
+    async def begin(self) -> None:
+        """Call this method before the job."""
+
+        async def add(_: Engine) -> None:
+            self._sender.home.add(self)
+
+        await self._sender.run(add)
+
+    async def end(self, *, is_interrupted: bool) -> None:
+        """Call this method after the job. `is_interrupted` is True after an orderly stop."""
+
+        async def discard(_: Engine) -> None:
+            self._sender.home.discard(self)
+            if self._warning is not None:
+                self._warning.cancel()
+
+        with suppress(Cancelled):  # The client is closed, and calls `end_with_client`.
+            await self._sender.run(discard)
+        if is_interrupted and self._refund is not None:
+            with suppress(RequestError):  # The attempt then counts, as after a crash.
+                await self._sender.send(calls.txn(self._refund), CLEANUP_S)
+
+    def use(self, engine: Engine) -> None:
+        if self._warning is not None and self._warning.get_loop() is asyncio.get_running_loop():
+            self._warning.cancel()
+        self._warning = engine.spawn(self._warn())
+
+    def end_with_client(self) -> Operation[Any] | None:
+        return None if self._refund is None else calls.txn(self._refund)
+
+    def leave_to_parent(self) -> None:
+        self._refund = None
+
+    async def _warn(self) -> None:
+        while True:
+            await asyncio.sleep(self._began + self._warn_after_s - time.monotonic())
+            log.warning(
+                "run %s has not ended after %d s, although its period is %d s; no process begins the next run until then",
+                self._run_id,
+                self._warn_after_s,
+                self._period_s,
+            )
+            self._warn_after_s *= 2
 
 
 def check_function(job: Callable[[Any], Any]) -> None:

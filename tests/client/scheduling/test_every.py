@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import queue
 import sys
 import threading
@@ -16,7 +17,7 @@ import raftkv
 import raftkv.aio
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX
 from raftkv.client.scheduling.periods import RunState
-from tests.support import WAIT_S
+from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
 
@@ -314,3 +315,72 @@ async def test_a_job_that_blocks_the_event_loop_is_reported(
         await ran.wait()
 
     assert "has blocked the event loop" in caplog.text
+
+
+def test_a_run_keeps_its_attempt_if_the_client_is_closed(kv: raftkv.Client, name: str) -> None:
+    write_state(kv, name, attempt=ATTEMPTS_MAX - 1, is_done=False)
+    runs: queue.Queue[tuple[float, int]] = queue.Queue()
+
+    def job(run: raftkv.Run) -> None:
+        runs.put((run.at.timestamp(), run.attempt))
+        run.lost.wait(WAIT_S)
+
+    for _ in range(2):
+        with raftkv.connect(kv.endpoints) as restarted:
+            restarted.every("1d", job, name=name)
+            assert runs.get(timeout=WAIT_S) == (1_700_000_000, ATTEMPTS_MAX)
+
+
+@pytest.mark.parametrize(("on_crash", "attempt"), [("repeat", 0), ("skip", 1)])
+async def test_closing_an_asyncio_client_takes_back_the_attempt_of_a_run_that_is_to_be_repeated(
+    kv: raftkv.Client, name: str, on_crash: Any, attempt: int
+) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    begun = asyncio.Event()
+
+    async def job(run: raftkv.aio.AsyncRun) -> None:
+        begun.set()
+        await asyncio.Event().wait()
+
+    async with asyncio.timeout(WAIT_S), raftkv.aio.connect(kv.endpoints) as restarted:
+        restarted.every("1d", job, name=name, on_crash=on_crash)
+        await begun.wait()
+
+    state = state_of(kv, name)
+    assert (state.attempt, state.is_done) == (attempt, False)
+
+
+def test_a_run_that_is_done_stays_done_if_the_client_is_closed(kv: raftkv.Client, name: str) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    is_done = threading.Event()
+
+    def job(run: raftkv.Run) -> None:
+        run.done()
+        is_done.set()
+        run.lost.wait(WAIT_S)
+
+    with raftkv.connect(kv.endpoints) as restarted:
+        restarted.every("1d", job, name=name)
+        assert is_done.wait(WAIT_S)
+
+    assert state_of(kv, name).is_done
+
+
+def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
+    may_end = threading.Event()
+
+    with raftkv.connect(node) as kv, kv.every(1, lambda _: may_end.wait(WAIT_S), name=name):
+        wait_for("warning", lambda: "has not ended after 1 s" in caplog.text, timeout_s=WAIT_S)
+        may_end.set()
+
+    assert f"run {name}@" in caplog.text
+
+
+def test_the_leader_of_a_schedule_is_logged_once(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "raftkv.jobs")
+    runs: queue.Queue[raftkv.Run] = queue.Queue()
+
+    with raftkv.connect(node) as kv, kv.every(1, runs.put, name=name, ttl=600):
+        assert runs.get(timeout=WAIT_S).id != runs.get(timeout=WAIT_S).id
+
+    assert caplog.text.count(f":{os.getpid()} leads <raftkv schedule '{name}'>") == 1
