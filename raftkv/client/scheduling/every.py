@@ -39,7 +39,7 @@ from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
 from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text
-from raftkv.client.scheduling.running import RunInProgress, check_function, check_result
+from raftkv.client.scheduling.running import RunInProgress, check_function, check_result, ending_forked_children
 from raftkv.client.sending import BlockingSender, SendingClient, blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
@@ -440,7 +440,8 @@ class Schedule(PeriodicJob):
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = Run(self, term, run, revision)
         try:
-            result = self._job(taken)
+            with ending_forked_children():
+                result = self._job(taken)
         except (SystemExit, asyncio.CancelledError) as error:  # On a thread, these would end only the schedule.
             raise RuntimeError(f"the job has raised {error!r}") from error
         if not taken.is_done:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
+import sys
 import time
-from collections.abc import Callable
-from contextlib import suppress
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from raftkv.client import calls
@@ -123,3 +126,27 @@ def check_result(result: object, *, may_be_awaitable: bool) -> None:
     raise TypeError(
         f"the job has returned {result!r}, which was not awaited; await it, with a client from raftkv.aio.connect"
     )
+
+
+@contextmanager
+def ending_forked_children() -> Iterator[None]:
+    """End a child process that was forked within the block, as soon as it leaves the block. The child of a schedule's
+    thread has no main thread that could end it.
+    """
+    parent, status = os.getpid(), 0
+    try:
+        yield
+    except BaseException as error:
+        if os.getpid() == parent:
+            raise
+        code = error.code if isinstance(error, SystemExit) else error
+        if code is None or isinstance(code, int):
+            status = code or 0
+        else:
+            status = 1
+            traceback.print_exc()
+    if os.getpid() != parent:
+        for stream in filter(None, (sys.stdout, sys.stderr)):
+            with suppress(OSError, ValueError):  # The stream might be closed.
+                stream.flush()
+        os._exit(status)

@@ -11,7 +11,7 @@ import pytest
 from tests.support import PROGRAM_S
 
 BEGINNING = """
-import os, queue, sys, threading, raftkv
+import os, queue, sys, raftkv
 
 kv = raftkv.connect(sys.argv[1], timeout=60)
 name = sys.argv[2]
@@ -44,19 +44,15 @@ else:
 CHILD_RETURNS_FROM_A_RUN = """
 states = queue.Queue()
 
-def exit_after(thread):
-    thread.join()
-    os._exit(0)
-
 def job(run):
     if child := os.fork():
-        os.waitpid(child, 0)
-        states.put(kv.require(name + "-schedule").json()["done"])
+        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        states.put((status, kv.require(name + "-schedule").json()["done"]))
     else:
-        threading.Thread(target=exit_after, args=[threading.current_thread()]).start()
+        {end}
 
 with kv.every(1, job, name=name + "-schedule", ttl=600):
-    print(states.get())
+    print(*states.get())
 """
 
 
@@ -74,5 +70,6 @@ def test_a_child_can_do_a_job_in_a_block_of_its_own(node: str) -> None:
     assert output_of(CHILD_ENTERS_THE_BLOCK, node) == ["0"]
 
 
-def test_a_child_that_returns_from_a_periodic_job_does_not_end_the_run(node: str) -> None:
-    assert output_of(CHILD_RETURNS_FROM_A_RUN, node) == ["False"]
+@pytest.mark.parametrize(("end", "status"), [("sys.exit(3)", "3"), ("pass", "0"), ("raise OSError", "1")])
+def test_a_child_that_leaves_a_periodic_job_exits_and_does_not_end_the_run(node: str, end: str, status: str) -> None:
+    assert output_of(CHILD_RETURNS_FROM_A_RUN.format(end=end), node) == [status, "False"]
