@@ -8,6 +8,8 @@ worker was killed. The member sends lines of JSON:
     {"state": "replaced", "version": "1.2.0"}     it stops, because a worker has sent `replace`
     {"state": "failed", "text": "--listen-peer-urls: cannot listen on …"}
     {"state": "stays"}       to a worker that leaves: the member runs on
+
+The lines "starting" and "ready" also have the field "settings", with the settings that the member was started with.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import json
 from pathlib import Path
 from typing import Final, cast
 
+from raftkv.embedded.home import Settings
 from raftkv.net.listeners.ports import bound_sockets
 
 FIRST_WORKER_S: Final = 30.0
@@ -30,12 +33,13 @@ class Attendance:
 
     Args:
         path: path of the socket.
-        linger_s: seconds to wait for another worker after the last worker has disconnected.
+        settings: settings of the member.
     """
 
-    def __init__(self, path: Path, linger_s: float) -> None:
+    def __init__(self, path: Path, settings: Settings) -> None:
         self._path = path
-        self._linger_s = linger_s
+        self._settings = settings
+        self._linger_s = settings.linger_s
         self._line = b""
         self._workers: set[_Worker] = set()
         self._changed = asyncio.Event()
@@ -63,7 +67,8 @@ class Attendance:
 
     def tell(self, state: str, **details: str) -> None:
         """Send the member's state to all workers, and to each worker that connects later."""
-        line = json.dumps({"state": state, **details}).encode() + b"\n"
+        settings = {"settings": self._settings.as_json()} if state in ("starting", "ready") else {}
+        line = json.dumps({"state": state, **details, **settings}).encode() + b"\n"
         if line != self._line:
             self._line = line
             for worker in self._workers:

@@ -55,6 +55,18 @@ class Settings:
         known |= {name: tuple(value) for name, value in known.items() if isinstance(value, list)}
         return cls(**known)
 
+    def differences(self, running: Settings) -> list[str]:
+        """Describe the arguments of `raftkv.member` that have other values in a running member."""
+        values = {
+            "cluster": (running.cluster, self.cluster),
+            "join": (",".join(sorted(running.hosts)), ",".join(sorted(self.hosts))),
+            "address": (running.address, self.address),
+            "linger": (running.linger_s, self.linger_s),
+        }
+        found = [f"{name} is {used!r}, not {wanted!r}" for name, (used, wanted) in values.items() if used != wanted]
+        # The values of flags might contain passwords.
+        return found if running.flags == self.flags else [*found, "flags differ"]
+
 
 class Home:
     """The directory of a member."""

@@ -93,7 +93,7 @@ def _take_over(home: Home) -> None:
 
 async def _run(home: Home, settings: Settings) -> None:
     """Run the member until its last worker has disconnected, or until the member fails."""
-    attendance = Attendance(home.socket("member"), settings.linger_s)
+    attendance = Attendance(home.socket("member"), settings)
     await attendance.open()
     member = _Member(home, settings, attendance)
     running = asyncio.create_task(member.run())

@@ -26,7 +26,7 @@ import time
 import weakref
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.client.limits import DEFAULT_TIMEOUT_S
 from raftkv.client.synchronous import Client
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from raftkv.lab.cluster.process import ProcessRef
 
 log = logging.getLogger("raftkv.client")
+settings_log = logging.getLogger("raftkv.member")
+"""This logger has no handler, so Python prints its warnings also in programs that do not configure logging."""
 
 LOOK_AGAIN_S: Final = 0.02
 LOOK_AGAIN_S_MAX: Final = 0.2
@@ -82,8 +84,10 @@ class Supervisor:
         self._started: ProcessRef | None = None
         """The process of the member, if this worker has started it."""
         self._log_offset = 0
-        self._told: dict[str, str] = {}
+        self._told: dict[str, Any] = {}
         """The last message that the member has sent; `attendance.py` describes all messages."""
+        self._differences: list[str] = []
+        """The settings of the member that this worker has last warned of."""
         self._may_be_old = True
         """Whether the member might have been started by an older version of the application."""
         self._is_closed = False
@@ -318,11 +322,28 @@ class Supervisor:
             *lines, received = received.split(b"\n")
             for line in lines:
                 self._told = json.loads(line)
+                self._compare_settings()
                 if self._told["state"] == "ready":
                     return True
                 if self._told["state"] == "failed":
                     raise MemberStartError(f"the member in {self._home.directory} did not start: {self._told['text']}")
         return False
+
+    def _compare_settings(self) -> None:
+        """Warn if the member was started with other settings. This is no error, because the old and the new workers of
+        a deployment share the member. Older versions of raftkv do not send their settings.
+        """
+        if "settings" not in self._told:
+            return
+        differences = self._settings.differences(Settings.from_json(self._told["settings"]))
+        if differences and differences != self._differences:
+            settings_log.warning(
+                "the member in %s already runs with other settings: %s. To change them, stop all processes that use "
+                "the member, and wait until it has ended",
+                self._home.directory,
+                "; ".join(differences),
+            )
+        self._differences = differences
 
     def _receive(self, connection: socket.socket, end: float) -> bytes:
         """Return the next bytes from the member; empty if the member has closed the connection."""

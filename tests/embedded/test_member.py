@@ -146,6 +146,18 @@ def test_flags_that_are_not_words_are_refused(home: Path, flags: str | list[str]
         raftkv.member(home, flags=flags)
 
 
+def test_a_member_with_other_settings_is_shared_with_a_warning(home: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with raftkv.member(home, linger=0):
+        raftkv.member(home, linger=0).close()
+        assert "other settings" not in caplog.text
+
+        raftkv.member(home, linger=0, cluster="shop", join="127.0.0.1,127.0.0.2", flags="--zone=secret").close()
+
+    differences = "cluster is 'raftkv', not 'shop'; join is '', not '127.0.0.1:2380,127.0.0.2:2380'; flags differ."
+    assert caplog.text.count(f"already runs with other settings: {differences}") == 1
+    assert "secret" not in caplog.text
+
+
 def test_a_directory_that_others_can_open_is_refused_if_it_has_other_files(home: Path) -> None:
     home.mkdir(mode=0o755)
     (home / "app.py").touch()
