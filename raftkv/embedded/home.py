@@ -5,14 +5,16 @@
 `kv.sock`        is the member's socket for clients.
 `member.log`     is the member's log; `member.log.1` and `member.log.2` are older logs.
 `node/`          is the data directory.
-`sockets`        is a link to the directory of the sockets, if their paths in this directory would be too long.
+`sockets`        is a link to a shorter path of this directory, if the paths of the sockets would be too long.
 """
 
 from __future__ import annotations
 
 import os
+import secrets
 import stat
 import tempfile
+from contextlib import suppress
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
@@ -21,6 +23,9 @@ from raftkv.errors import ConfigError
 
 SOCKET_PATH_BYTES_MAX = 107
 _OURS = frozenset({"start.lock", "member.sock", "kv.sock", "peer.sock", "member.log", "node", "sockets"})
+_ALIAS_PREFIX = "raftkv-link-"
+_IGNORED = frozenset({"lost+found"})
+"""The root of each ext4 volume has this directory."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,7 +91,9 @@ class Home:
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
             found = path.stat()
             if found.st_uid != os.geteuid():
-                raise ConfigError(f"{path} belongs to another user; allowed: a directory of this user, or a new one")
+                raise ConfigError(
+                    f"{path} belongs to another user; allowed: a directory of this user, or a new one such as {path / 'raftkv'}"
+                )
             if stat.S_IMODE(found.st_mode) & 0o077:
                 _check_only_ours(path)
                 path.chmod(0o700)
@@ -112,23 +119,57 @@ class Home:
         return (Path(os.readlink(link)) if link.is_symlink() else self.directory) / f"{name}.sock"
 
     def shorten_paths(self) -> None:
-        """Put the sockets into a temporary directory if their paths in this directory would be too long. Only the
-        process that holds `start.lock` may call this method.
+        """Give the sockets a short path if their paths in this directory would be too long.
+
+        The short path is a temporary link to this directory. If the system deletes it, any worker can create it again
+        while the member runs. Its name stays the same if possible, because clients use it to connect again.
+
+        Raises:
+            OSError: a link cannot be created.
         """
         link = self.directory / "sockets"
-        if len(os.fsencode(self.directory / "member.sock")) <= SOCKET_PATH_BYTES_MAX or link.exists():
+        if link.is_symlink():
+            alias = link.readlink()
+            if alias.name.startswith(_ALIAS_PREFIX):
+                with suppress(OSError):  # It exists, or its directory is gone.
+                    alias.symlink_to(self.directory)
+            if self._has_alias(alias):
+                return
+        elif _fits(self.directory):
             return
-        link.unlink(missing_ok=True)
-        link.symlink_to(tempfile.mkdtemp(prefix="raftkv-", dir=os.environ.get("XDG_RUNTIME_DIR") or None))
+        name = _ALIAS_PREFIX + secrets.token_hex(8)
+        alias = Path(tempfile.gettempdir(), name)
+        if not _fits(alias):
+            alias = Path("/tmp", name)  # noqa: S108 - the name is random
+        alias.symlink_to(self.directory)
+        new_link = self.directory / f"member.{name}"
+        new_link.symlink_to(alias)
+        new_link.replace(link)
+
+    def _has_alias(self, alias: Path) -> bool:
+        """Return whether a path belongs to this user, and leads to this directory and not to one that it was copied
+        from. Older versions of raftkv put the sockets into a directory at this path, which is accepted too.
+        """
+        try:
+            return alias.lstat().st_uid == os.geteuid() and (not alias.is_symlink() or alias.samefile(self.directory))
+        except OSError:
+            return False
+
+
+def _fits(directory: Path) -> bool:
+    """Return whether the paths of sockets in a directory are short enough."""
+    return len(os.fsencode(directory / "member.sock")) <= SOCKET_PATH_BYTES_MAX
 
 
 def _check_only_ours(path: Path) -> None:
     """Raises ConfigError if other users have access to the directory, and it contains files that do not belong to the
     member. Other users might need the files that do not belong to the member.
     """
-    foreign = sorted(one.name for one in path.iterdir() if one.name not in _OURS and not one.name.startswith("member."))
+    foreign = sorted(
+        one.name for one in path.iterdir() if one.name not in _OURS | _IGNORED and not one.name.startswith("member.")
+    )
     if foreign:
         raise ConfigError(
             f"{path} has other files ({foreign[0]}) and is open to other users; allowed: a directory for the member alone, "
-            "which may be new"
+            f"such as {path / 'raftkv'}"
         )

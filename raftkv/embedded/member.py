@@ -9,6 +9,7 @@ import shlex
 import sys
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raftkv.client.asynchronous import AsyncClient
@@ -94,7 +95,8 @@ def member(
         password: password of the user.
 
     Raises:
-        ConfigError: an argument is invalid, a package of the extra `server` is missing, or the system is not Linux.
+        ConfigError: an argument is invalid, a package of the extra `server` is missing, the system is not Linux, or
+            `sys.executable` is not Python.
         MemberStartError: the member did not start, or is not ready in time.
     """
     if os.environ.get(ENVIRONMENT):
@@ -155,6 +157,11 @@ def _supervisor(
     check_threads()
     if sys.platform != "linux":
         raise ConfigError(f"a member runs on Linux only; elsewhere, set {ENVIRONMENT} to the endpoints of a cluster")
+    if getattr(sys, "frozen", False) or not sys.executable or Path(sys.executable).name.startswith("uwsgi"):
+        raise ConfigError(
+            f"a member needs a Python interpreter, but sys.executable is {sys.executable!r}; under uWSGI and in frozen "
+            f"programs, set {ENVIRONMENT} to the endpoints of a cluster"
+        )
     from raftkv.extras import how_to_install, import_server
 
     try:

@@ -301,7 +301,15 @@ class Supervisor:
         return self._started is not None and not self._started.alive
 
     def _connect(self) -> socket.socket | None:
-        """Connect to the member; return None if no member is running."""
+        """Connect to the member; return None if no member is running.
+
+        Raises:
+            MemberStartError: the sockets need a shorter path, which cannot be created.
+        """
+        try:
+            self._home.shorten_paths()
+        except OSError as error:
+            raise MemberStartError(f"the sockets in {self._home.directory} need a shorter path: {error}") from None
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             connection.connect(str(self._home.socket("member")))
@@ -380,7 +388,6 @@ class Supervisor:
                 lock = os.open(self._home.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
                 opened.callback(os.close, lock)
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                self._home.shorten_paths()
                 self._started = self._spawn(lock)
             except BlockingIOError:
                 pass

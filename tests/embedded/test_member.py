@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import signal
 import sys
@@ -166,13 +165,29 @@ def test_a_directory_that_others_can_open_is_refused_if_it_has_other_files(home:
         raftkv.member(home)
 
 
-def test_sockets_move_to_another_directory_if_their_paths_are_too_long(home: Path) -> None:
+def test_a_member_with_a_long_path_stays_reachable_when_temporary_files_are_deleted(home: Path) -> None:
     directory = home / ("long-" * 20)
+    with raftkv.member(directory, linger=0) as first:
+        first.put("config/mode", "blue")
 
-    with raftkv.member(directory, linger=0) as kv:
-        kv.put("config/mode", "blue")
+        (directory / "sockets").readlink().unlink()
 
-        assert len(os.readlink(directory / "sockets")) < 80
+        with raftkv.member(directory, linger=0) as second:
+            assert second.require("config/mode").text == "blue"
+            assert second.endpoints == first.endpoints
+    (directory / "sockets").readlink().unlink()
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("frozen", True), ("executable", "/usr/bin/uwsgi-core"), ("executable", "")]
+)
+def test_a_program_without_a_python_interpreter_is_refused(
+    home: Path, monkeypatch: pytest.MonkeyPatch, name: str, value: object
+) -> None:
+    monkeypatch.setattr(sys, name, value, raising=False)
+
+    with pytest.raises(raftkv.ConfigError, match="needs a Python interpreter"):
+        raftkv.member(home)
 
 
 def test_endpoints_in_the_environment_replace_the_member(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
