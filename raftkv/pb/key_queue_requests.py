@@ -11,6 +11,10 @@ of the election, is the member whose key has the lowest create revision. Each wa
 member before it. The deletion of a key therefore wakes only one waiting member, not all. The create revision of the
 owner's key is the *fencing token*: it increases from owner to owner.
 
+A member becomes the owner only when `owner` returns its key. That no key is before it proves nothing, because its own
+key might be deleted as well. A key that was detached from its lease has lost its place. It is deleted and created
+again, because with its old create revision it would be before the present owner.
+
 Locks share the key space with data. Other keys below the name of a lock are not members of its queue, whatever their
 names are.
 
@@ -118,6 +122,11 @@ def leave_unless_written(key: bytes, revision: int) -> rpc_pb2.TxnRequest:
         key=key, target=rpc_pb2.Compare.MOD, result=rpc_pb2.Compare.EQUAL, mod_revision=revision
     )
     return rpc_pb2.TxnRequest(compare=[is_unchanged], success=[_deletion(key)])
+
+
+def if_attached(key: bytes, lease: int, *operations: rpc_pb2.RequestOp) -> rpc_pb2.TxnRequest:
+    """Execute operations if a key is attached to `lease`, and otherwise delete the key."""
+    return rpc_pb2.TxnRequest(compare=[attached_to(key, lease)], success=operations, failure=[_deletion(key)])
 
 
 def _deletion(key: bytes) -> rpc_pb2.RequestOp:

@@ -358,7 +358,7 @@ class FakeQueue:
             case "lease_grant":
                 return operation.convert(rpc_pb2.LeaseGrantResponse(TTL=1000))
             case _:
-                return operation.convert(rpc_pb2.RangeResponse(header=self._header()))
+                return operation.convert(self._range(rpc_pb2.RangeRequest.FromString(operation.request)))
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """As in an engine."""
@@ -374,10 +374,19 @@ class FakeQueue:
     def _header(self) -> rpc_pb2.ResponseHeader:
         return rpc_pb2.ResponseHeader(revision=self._revision)
 
+    def _found(self, key: bytes) -> mvcc_pb2.KeyValue:
+        return mvcc_pb2.KeyValue(key=key, create_revision=self.keys.get(key, 0), lease=int(key.split(b"/")[-1], 16))
+
+    def _range(self, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
+        """Only the search for the owner finds a key."""
+        keys = [key for key in self.keys if key.startswith(request.key)]
+        first = keys[:1] if request.sort_order == rpc_pb2.RangeRequest.ASCEND else []
+        return rpc_pb2.RangeResponse(header=self._header(), kvs=map(self._found, first))
+
     def _txn(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
         compare, key = request.compare[0], request.compare[0].key
         if self.keys.get(key, 0) != compare.create_revision:
-            found = rpc_pb2.RangeResponse(kvs=[mvcc_pb2.KeyValue(key=key, create_revision=self.keys.get(key, 0))])
+            found = rpc_pb2.RangeResponse(kvs=[self._found(key)])
             return rpc_pb2.TxnResponse(header=self._header(), responses=[rpc_pb2.ResponseOp(response_range=found)])
         self._revision += 1
         if request.success[0].HasField("request_put"):

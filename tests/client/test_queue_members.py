@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 import uuid
 from collections.abc import Callable, Sequence
@@ -9,6 +10,8 @@ from collections.abc import Callable, Sequence
 import pytest
 
 import raftkv
+from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
+from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 from tests.client.test_lease import wait_until
@@ -134,6 +137,53 @@ def test_a_waiting_client_whose_key_is_deleted_queues_again(kv: raftkv.Client, n
     waiting.join(WAIT_S)
 
     assert held > [revision]
+
+
+def disturb_first_entry(monkeypatch: pytest.MonkeyPatch, disturb: Callable[[bytes], object]) -> None:
+    """Call a function with the next key that enters a queue, before its client reads the queue."""
+    enter = KeyQueue.enter
+
+    async def disturbed(queue: KeyQueue, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
+        monkeypatch.setattr(KeyQueue, "enter", enter)
+        entered = await enter(queue, lease, value)
+        await asyncio.to_thread(disturb, entered[0].key)
+        return entered
+
+    monkeypatch.setattr(KeyQueue, "enter", disturbed)
+
+
+def acquired(lock: raftkv.Lock, *, blocking: bool) -> raftkv.Lock:
+    assert lock.acquire(blocking=blocking)
+    return lock
+
+
+def elected(election: raftkv.Election) -> raftkv.Election:
+    election.campaign("us", timeout=WAIT_S)
+    return election
+
+
+OWNERS: dict[str, Callable[[raftkv.Client, str], raftkv.Lock | raftkv.Election]] = {
+    "lock": lambda kv, name: acquired(kv.lock(name), blocking=True),
+    "lock without waiting": lambda kv, name: acquired(kv.lock(name), blocking=False),
+    "election": lambda kv, name: elected(kv.election(name)),
+    "semaphore": lambda kv, name: kv.semaphore(name, 2, timeout=WAIT_S).__enter__(),
+}
+
+
+@pytest.mark.parametrize("way", ["the key", "by taking its lease away"])
+@pytest.mark.parametrize("kind", OWNERS)
+def test_a_client_whose_key_is_deleted_before_it_reads_the_queue_enters_again(
+    kv: raftkv.Client, endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch, kind: str, way: str
+) -> None:
+    revision = kv.put(name, "").revision
+    with raftkv.connect(endpoint) as other:
+        disturb_first_entry(monkeypatch, lambda key: DELETIONS[way](other, key))
+
+        owner = OWNERS[kind](kv, name)
+
+    (key,) = kv.range(prefix=f"{name}/")
+    assert key.lease
+    assert key.create_revision == owner.fencing_token > revision + 1
 
 
 class Keys:

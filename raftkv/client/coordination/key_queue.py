@@ -83,13 +83,16 @@ class KeyQueue:
         lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, value)
         key = request.compare[0].key
-        done = await repeated(self._home, lambda: calls.txn(request), self._timeout)
-        if done.succeeded:
-            return QueueEntry(key, done.revision, lease_id, done.revision), value
-        (found,) = done.responses
-        assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
-        assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
-        return QueueEntry(key, found.first.create_revision, lease_id, done.revision), found.first.value
+        while True:
+            done = await repeated(self._home, lambda: calls.txn(request), self._timeout)
+            if done.succeeded:
+                return QueueEntry(key, done.revision, lease_id, done.revision), value
+            (found,) = done.responses
+            assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
+            assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
+            if self.has_member(found.first):
+                return QueueEntry(key, found.first.create_revision, lease_id, done.revision), found.first.value
+            await repeated(self._home, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout)
 
     async def entered(
         self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
@@ -119,22 +122,23 @@ class KeyQueue:
             raise LeaseLost(f"the key {place.key!r} is gone: somebody else may have the first place")
 
     async def is_first(self, place: QueueEntry) -> bool:
-        """Return whether the member is the first one in the queue."""
+        """Return whether no other member is before this one. Only `turn` checks that its key still exists."""
         _, before = await self._last_before(place, timeout=self._timeout)
         return before is None
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
-        """Wait until every earlier member of the queue has left the queue. Returns the latest entry of this member, or
-        None if its key was deleted during the wait.
+        """Wait until one revision shows this member's key as the first of the queue. Returns the latest entry of this
+        member, or None if its key was deleted.
         """
-        revision, before = await self._last_before(place)
-        while before is not None:
-            await self._has_left(QueueEntry(before.key, before.create_revision, before.lease, revision))
-            (revision, before), seen = await asyncio.gather(self._last_before(place), self._look(place))
+        while True:
+            revision, first = await self.owner(timeout=math.inf)
+            if first is not None and place.is_same(first):
+                return replace(place, seen_at=revision)
+            (_, before), seen = await asyncio.gather(self._last_before(place), self._look(place))
             if seen is None:
                 return None
-            place = seen
-        return place
+            if (ahead := before or first) is not None:
+                await self._has_left(QueueEntry(ahead.key, ahead.create_revision, ahead.lease, revision))
 
     async def owner(self, *, timeout: float | None = None) -> tuple[int, KeyValue | None]:
         """Return the revision of the read, and the key of the queue's first member at this revision."""
