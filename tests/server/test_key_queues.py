@@ -1,4 +1,4 @@
-"""Calls that fail while they wait for a lock leave the queue, even if there is no quorum for some time."""
+"""Calls that wait for a lock, on fake stores: their key is deleted, the node stops, or there is no quorum."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support import eventually
 
 
 class HeldLock:
-    """A fake store in which lease 1 holds the lock, and which has no quorum for the first deletions."""
+    """A fake store in which lease 1 holds the lock and lease 2 waits. The first deletions find no quorum."""
 
     def __init__(self, *, failures: int) -> None:
         self.failures = failures
@@ -34,9 +34,11 @@ class HeldLock:
             self.deleted.append(operation.request_delete_range.key)
         return rpc_pb2.TxnResponse(succeeded=True, header=rpc_pb2.ResponseHeader(revision=3))
 
-    async def range(self, _request: rpc_pb2.RangeRequest, _context: object) -> bytes:
-        holder = mvcc_pb2.KeyValue(key=b"lock/1", create_revision=2, lease=1)
-        return rpc_pb2.RangeResponse(header=rpc_pb2.ResponseHeader(revision=3), kvs=[holder]).SerializeToString()
+    async def range(self, request: rpc_pb2.RangeRequest, _context: object) -> bytes:
+        queue = [mvcc_pb2.KeyValue(key=b"lock/%x" % one, create_revision=one + 1, lease=one) for one in (1, 2)]
+        last = request.max_create_revision or 3
+        found = [one for one in queue if (request.range_end or one.key == request.key) and one.create_revision <= last]
+        return rpc_pb2.RangeResponse(header=rpc_pb2.ResponseHeader(revision=3), kvs=found).SerializeToString()
 
     async def watch(self, *_: object) -> None:
         await asyncio.Event().wait()
@@ -53,17 +55,7 @@ async def test_a_call_that_fails_without_a_quorum_leaves_the_queue_later(monkeyp
     await eventually(lambda: store.deleted == [b"lock/2"])
 
 
-class LockQueue(HeldLock):
-    """A fake store in which lease 1 holds the lock, and lease 2 waits for it."""
-
-    async def range(self, request: rpc_pb2.RangeRequest, _context: object) -> bytes:
-        queue = [mvcc_pb2.KeyValue(key=b"lock/%x" % one, create_revision=one + 1, lease=one) for one in (1, 2)]
-        last = request.max_create_revision or 3
-        found = [one for one in queue if (request.range_end or one.key == request.key) and one.create_revision <= last]
-        return rpc_pb2.RangeResponse(header=rpc_pb2.ResponseHeader(revision=3), kvs=found).SerializeToString()
-
-
-class StoppingNode(LockQueue):
+class StoppingNode(HeldLock):
     """The store of a node that stops. It still answers reads and writes, but accepts no watch."""
 
     async def watch(self, *_: object) -> None:
@@ -80,7 +72,7 @@ async def test_a_call_that_waits_for_a_lock_leaves_the_queue_before_the_node_sto
     assert store.deleted == [b"lock/2"]
 
 
-class RefusingLock(LockQueue):
+class RefusingLock(HeldLock):
     """The store of a node without a quorum. If `refuses` is set, it also refuses new calls. `refusal` refers to the
     last error, as long as this error exists.
     """
@@ -113,3 +105,40 @@ async def test_refused_lock_requests_need_no_memory_during_an_outage() -> None:
         return store.refusal() is None
 
     await eventually(is_forgotten)
+
+
+class EmptiedQueue:
+    """A fake store that deletes the first key directly after the transaction that has created it."""
+
+    def __init__(self) -> None:
+        self.keys: list[mvcc_pb2.KeyValue] = []
+        self.requests = 0
+
+    async def txn(self, request: rpc_pb2.TxnRequest, _context: object) -> rpc_pb2.TxnResponse:
+        self.requests += 1
+        put = request.success[0].request_put
+        if self.requests > 1:
+            self.keys = [mvcc_pb2.KeyValue(key=put.key, create_revision=self.requests, lease=put.lease)]
+        return rpc_pb2.TxnResponse(succeeded=True, header=rpc_pb2.ResponseHeader(revision=self.requests))
+
+    async def range(self, request: rpc_pb2.RangeRequest, _context: object) -> bytes:
+        self.requests += 1
+        return rpc_pb2.RangeResponse(kvs=[] if request.max_create_revision else self.keys).SerializeToString()
+
+
+@pytest.mark.parametrize("value", [None, b"us"], ids=["Lock", "Campaign"])
+async def test_a_call_whose_key_is_deleted_before_it_reads_the_queue_enters_again(value: bytes | None) -> None:
+    store: Any = EmptiedQueue()
+
+    place, _ = await KeyQueues(store, store, store, hold_s=10.0).take(b"lock", 2, value, by_nobody(10.0))
+
+    assert [(key.key, key.create_revision) for key in store.keys] == [(place.key, place.revision)]
+
+
+async def test_a_free_lock_needs_one_write_and_one_read() -> None:
+    store: Any = EmptiedQueue()
+    store.requests = before = 1
+
+    await KeyQueues(store, store, store, hold_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
+
+    assert store.requests - before == 2

@@ -275,6 +275,16 @@ def test_a_repeated_lock_request_that_is_cancelled_leaves_no_key(ours: QueueClie
     assert ours.wait_for_keys(1) == [held.key]
 
 
+def test_a_key_that_was_detached_from_its_lease_does_not_get_its_place_back(ours: QueueClient) -> None:
+    former = ours.lock(ours.lease("a"))
+    ours.api.put(former.key, b"")
+    held = ours.lock(ours.lease("b"))
+
+    assert isinstance(ours.lock(ours.lease("a"), timeout_s=0.2), Failed)
+    ours.unlock(held.key)
+    assert ours.lock(ours.lease("a")).key == former.key
+
+
 def test_other_keys_below_the_name_of_a_lock_do_not_hold_it(ours: QueueClient) -> None:
     """In etcd they do (etcd-io/etcd#6278)."""
     for key in (b"lock/soup", b"lock/42", b"office/soup"):

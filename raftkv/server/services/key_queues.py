@@ -62,6 +62,10 @@ class QueueEntry:
     has_waited: bool
     header: rpc_pb2.ResponseHeader
 
+    def is_same(self, found: mvcc_pb2.KeyValue) -> bool:
+        """Return whether `found` is this entry's key and is still attached to the entry's lease."""
+        return (found.key, found.create_revision, found.lease) == (self.key, self.revision, self.lease)
+
 
 class KeyQueues:
     """Enters and leaves the queues of locks and elections. Each entry in a queue is a key in the store.
@@ -153,35 +157,30 @@ class KeyQueues:
         request = requests.enter(prefix, lease, value or b"")
         key = request.compare[0].key
         put = rpc_pb2.PutRequest(key=key, value=value or b"", lease=lease, ignore_value=value is None, prev_kv=True)
-        request.failure[0].CopyFrom(rpc_pb2.RequestOp(request_put=put))
-        done = await self._kv.txn(request, context)
-        await self._pace.turn()
-        if done.succeeded:
-            return QueueEntry(key, done.header.revision, lease, True, done.header)
-        created = done.responses[0].response_put.prev_kv.create_revision
-        return QueueEntry(key, created, lease, False, done.header)
+        again = requests.if_attached(key, lease, rpc_pb2.RequestOp(request_put=put))
+        request.failure[0].CopyFrom(rpc_pb2.RequestOp(request_txn=again))
+        while True:
+            done = await self._kv.txn(request, context)
+            await self._pace.turn()
+            if done.succeeded:
+                return QueueEntry(key, done.header.revision, lease, True, done.header)
+            if (existing := done.responses[0].response_txn).succeeded:
+                created = existing.responses[0].response_put.prev_kv.create_revision
+                return QueueEntry(key, created, lease, False, done.header)
 
     async def _turn(
         self, prefix: bytes, place: QueueEntry, deadline: float, context: Context
     ) -> rpc_pb2.ResponseHeader | None:
-        """Wait until this entry is the first in the queue; None if the entry was deleted during the wait."""
-        header = place.header
-        found, before = await self._last_before(prefix, place, context)
-        while before is not None:
+        """Wait until one revision shows this entry as the first in the queue; None if the entry was deleted."""
+        while True:
+            header, first = await self._find(lambda: requests.owner(prefix), context)
+            if first is not None and place.is_same(first):
+                return header
             place.has_waited = True
-            await self._wait(prefix, place, found.revision, deadline, context)
-            own_key = rpc_pb2.RangeRequest(key=place.key)
-            (found, before), own = await asyncio.gather(
-                self._last_before(prefix, place, context), self._range(own_key, context)
-            )
-            if (
-                not own.kvs
-                or own.kvs[0].create_revision != place.revision
-                or not requests.is_member(prefix, own.kvs[0])
-            ):
+            own = await self._range(rpc_pb2.RangeRequest(key=place.key), context)
+            if not own.kvs or not place.is_same(own.kvs[0]):
                 return None
-            header = own.header
-        return header
+            await self._wait(prefix, place, header.revision, deadline, context)
 
     async def _last_before(
         self, prefix: bytes, place: QueueEntry, context: Context
