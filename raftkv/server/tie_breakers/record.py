@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import threading
+import time
 from collections.abc import Callable
-from concurrent.futures import Future
-from contextlib import suppress
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from queue import SimpleQueue
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar, runtime_checkable
 
 from raftkv.errors import Outcome, Unavailable
 from raftkv.node.tie_breaker import TieBreakerRecord
@@ -19,6 +20,14 @@ T = TypeVar("T")
 
 CLOSE_S = 0.5
 """When a record is closed, a request in progress gets this time to finish before its thread is abandoned."""
+RACES_MAX: Final = 20
+"""Number of races that check the server of a new record. SeaweedFS 4.09 lets both writers win in most races."""
+RACES_S: Final = 1.0
+"""No further race begins this long after the creation of a record began, so that a distant server passes in time."""
+SECOND_WRITE_S: Final = 0.5
+"""Time to wait for the second write of a race after the first one. SeaweedFS 4.18 delays the loser by two seconds."""
+NO_COMPARE_AND_SET: Final = "the server does not support compare-and-set, which the record needs"
+NOT_ATOMIC: Final = f"{NO_COMPARE_AND_SET}: it accepted two simultaneous writes with the same condition"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +75,23 @@ class Place(Protocol):
 
     def close(self) -> None:
         """Close connections."""
+        ...
+
+
+@runtime_checkable
+class DoubtfulPlace(Place, Protocol):
+    """A place whose protocol many servers implement, some of them without an atomic compare-and-swap."""
+
+    def rival(self) -> Place:
+        """Return the same object with a connection of its own. The caller must close it."""
+        ...
+
+    def undo_creation(self) -> None:
+        """Delete the object, but only if `write` of this instance has created it.
+
+        Raises:
+            Unavailable: the object might still exist.
+        """
         ...
 
 
@@ -156,14 +182,22 @@ class Record:
         """Create the record, and check that its storage rejects a write that expects another version of the record. The
         check of the storage is needed because some servers ignore conditions that they do not support.
         """
-        data = self._encode(first)
-        draft = self._place.write(data + b" ", None)
-        if draft is None:
-            raise Unavailable("the record exists already", outcome=Outcome.NOT_APPLIED)
-        version = self._place.write(data, draft)
-        if version is None or self._place.write(data, draft) is not None or self._place.write(data, None) is not None:
-            raise Unavailable("the server does not support compare-and-set, which the record needs")
-        self._known = (first, version)
+        place, data = self._place, self._encode(first)
+        races_end = time.monotonic() + RACES_S
+        try:
+            draft = place.write(data + b" ", None)
+            if draft is not None:
+                if isinstance(place, DoubtfulPlace):
+                    draft = _race(place, data, races_end)
+                self._known = (first, _replace_draft(place, data, draft))
+                return
+        except Unavailable:
+            # Members need no permission to delete, so the deletion may fail.
+            if isinstance(place, DoubtfulPlace):
+                with suppress(Unavailable):
+                    place.undo_creation()
+            raise
+        raise Unavailable("the record exists already", outcome=Outcome.NOT_APPLIED)
 
     def _encode(self, record: TieBreakerRecord) -> bytes:
         half = [f"{node:x}" for node in sorted(record.half)]
@@ -179,3 +213,72 @@ class Record:
         if ids != self._ids:
             raise Unavailable("the record belongs to another cluster", outcome=Outcome.NOT_APPLIED)
         return record
+
+
+def _replace_draft(place: Place, data: bytes, draft: str) -> str:
+    """Replace the version `draft`, and check that writes with outdated conditions fail. Returns the new version."""
+    version = place.write(data, draft)
+    if version is None or place.write(data, draft) is not None or place.write(data, None) is not None:
+        raise Unavailable(NO_COMPARE_AND_SET)
+    return version
+
+
+class _Racer:
+    """One of the two writers of a race, with its own connection and thread."""
+
+    def __init__(self, place: Place) -> None:
+        self._place = place
+        self._thread = ThreadPoolExecutor(1, "raftkv-tie-breaker-race")
+
+    def read(self) -> Future[str]:
+        return self._thread.submit(_version_of, self._place)
+
+    def write(self, data: bytes, version: str) -> Future[bool]:
+        return self._thread.submit(_wins, self._place, data, version)
+
+    def close(self) -> None:
+        """Close the connection after the current request, without waiting for it."""
+        self._thread.submit(self._place.close)
+        self._thread.shutdown(wait=False)
+
+
+def _race(place: DoubtfulPlace, data: bytes, end: float) -> str:
+    """Let two connections replace the same version at once, repeatedly until the monotonic time `end`. Some servers
+    test the condition first and store the object later, which writes in sequence cannot show.
+
+    Returns:
+        The last version as a read reports it, because other members get their versions from reads.
+
+    Raises:
+        Unavailable: both writes of a race succeeded, or the server failed.
+    """
+    with closing(_Racer(place.rival())) as one, closing(_Racer(place.rival())) as other:
+        for number in range(1, RACES_MAX + 1):
+            # Reading also opens both connections, so that no handshake delays one of the writes.
+            version, _ = (read.result() for read in (one.read(), other.read()))
+            # An ETag is a hash of the content, so every write needs a content of its own.
+            draft = data + b" " * (2 * number)
+            writes = one.write(draft, version), other.write(draft + b" ", version)
+            wait(writes, return_when=FIRST_COMPLETED)
+            done, waiting = wait(writes, timeout=SECOND_WRITE_S)
+            if sum(write.result() for write in done) > 1:
+                raise Unavailable(NOT_ATOMIC)
+            if waiting or time.monotonic() >= end:
+                break
+    return _version_of(place)
+
+
+def _version_of(place: Place) -> str:
+    stored = place.read()
+    if stored is None:
+        raise Unavailable("the server does not return the record that it has just stored")
+    return stored.version
+
+
+def _wins(place: Place, data: bytes, version: str) -> bool:
+    try:
+        return place.write(data, version) is not None
+    except Unavailable as error:
+        if error.outcome is not Outcome.NOT_APPLIED:
+            raise
+        return False  # Amazon answers the loser of a race with status 409.

@@ -26,7 +26,7 @@ _CODE: Final = re.compile(rb"<Code>([^<]{1,100})</Code>")
 
 
 class S3Object:
-    """Implements the interface `Place` with conditional HTTP requests (`If-Match` and `If-None-Match`).
+    """Implements the interface `DoubtfulPlace` with conditional HTTP requests (`If-Match` and `If-None-Match`).
 
     Credentials are read for every request, because temporary credentials are replaced regularly.
     """
@@ -39,6 +39,9 @@ class S3Object:
         self._settings = settings
         self._connection: HTTPConnection | None = None
         self._origin = ""
+        self._has_created = False
+        self._quotes_etags: bool | None = None
+        """Whether the server expects `If-Match` with quotation marks; None until such a write has succeeded."""
 
     def read(self) -> Stored | None:
         status, etag, body = self._request("GET", {}, b"")
@@ -46,16 +49,31 @@ class S3Object:
             return None
         if status != 200:
             raise self._refusal(status, body, Outcome.NOT_APPLIED)
-        return Stored(body, etag)
+        return Stored(body, self._version(etag, Outcome.NOT_APPLIED))
 
     def write(self, data: bytes, version: str | None) -> str | None:
-        condition = {"if-none-match": "*"} if version is None else {"if-match": version}
-        status, etag, body = self._request("PUT", condition, data)
-        if status == 412 or (status == 404 and b"NoSuchKey" in body):
-            return None
-        if status != 200:  # Status 409 means that another write is in progress, and that write might fail.
-            raise self._refusal(status, body, Outcome.UNKNOWN if status >= 500 else Outcome.NOT_APPLIED)
-        return etag
+        if version is None:
+            return self._put(data, {"if-none-match": "*"})
+        quotes = self._quotes_etags is not False
+        written = self._put(data, {"if-match": version if quotes else version.strip('"')})
+        if written is None and self._quotes_etags is None and self._has_version(version):
+            # The server has rejected a true condition. Ceph's gateway is reported to do so for a quoted ETag. Other
+            # servers never get the form without quotation marks, because they might ignore it as malformed.
+            quotes = False
+            written = self._put(data, {"if-match": version.strip('"')})
+        if written is not None:
+            self._quotes_etags = quotes
+        return written
+
+    def rival(self) -> S3Object:
+        return S3Object(self._bucket, self._name, settings=self._settings)
+
+    def undo_creation(self) -> None:
+        if not self._has_created:
+            return
+        status, _, body = self._request("DELETE", {}, b"")
+        if status >= 300:
+            raise self._refusal(status, body, Outcome.UNKNOWN)
 
     def has_neighbour(self, prefix: str) -> bool:
         directory = self._name[: self._name.rfind("/") + 1]
@@ -70,6 +88,26 @@ class S3Object:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+    def _put(self, data: bytes, condition: dict[str, str]) -> str | None:
+        status, etag, body = self._request("PUT", condition, data)
+        if status == 412 or (status == 404 and b"NoSuchKey" in body):
+            return None
+        if status != 200:  # Status 409 means that another write is in progress, and that write might fail.
+            raise self._refusal(status, body, Outcome.UNKNOWN if status >= 500 else Outcome.NOT_APPLIED)
+        self._has_created |= "if-none-match" in condition
+        return self._version(etag, Outcome.UNKNOWN)
+
+    def _has_version(self, version: str) -> bool:
+        stored = self.read()
+        return stored is not None and stored.version == version
+
+    def _version(self, etag: str, outcome: Outcome) -> str:
+        """Raises Unavailable if the ETag is empty, because servers treat an empty `If-Match` as no condition."""
+        if not etag.strip('" '):
+            text = "the response has no ETag, which the record needs; a proxy might have removed it"
+            raise Unavailable(f"s3://{self._bucket}/{self._name}: {text}", outcome=outcome)
+        return etag
 
     def _request(
         self, method: str, headers: dict[str, str], body: bytes, *, name: str | None = None, query: str = ""
