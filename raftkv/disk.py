@@ -1,17 +1,28 @@
-"""Helpers for code that writes files: they convert disk errors to exceptions, and sync directories so that new file
-names survive a crash.
+"""Helpers for code that writes files: they convert disk errors to exceptions, sync directories so that new file names
+survive a crash, and remove the temporary files of killed processes.
+
+A process locks a temporary file while it uses it. The kernel releases the lock when the process ends, so a temporary
+file that can be locked is abandoned.
 """
 
 from __future__ import annotations
 
 import errno
 import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Final
 
 from raftkv.errors import DiskFullError, StorageError
 
+if sys.platform != "win32":  # The client saves snapshots there, too.
+    import fcntl
+
+RANDOM_PART: Final = "[a-z0-9_]" * 8
+"""A glob pattern for the random part of the names that `tempfile` creates."""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Error numbers for a full disk, an exceeded quota and an exceeded file size limit."""
 
@@ -42,3 +53,43 @@ def sync_directory(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def claim(descriptor: int, path: Path) -> bool:
+    """Lock a new temporary file until its descriptor is closed. Returns False if another process took the file for
+    abandoned before it was locked. The caller must then create another file.
+    """
+    try:
+        return _try_lock(descriptor, path)
+    except OSError:
+        return True  # The file system has no locks, so no process can take the file for abandoned.
+
+
+@contextmanager
+def locked_if_free(path: Path, flags: int) -> Iterator[bool]:
+    """Open a file or directory with `flags`, and lock it without waiting. Yields False if another process has locked or
+    removed it.
+
+    Raises:
+        OSError: `path` is a symbolic link or cannot be opened, or the file system has no locks.
+    """
+    try:
+        descriptor = os.open(path, flags | getattr(os, "O_NOFOLLOW", 0), 0o600)
+    except FileNotFoundError:
+        descriptor = None
+    try:
+        yield descriptor is not None and _try_lock(descriptor, path)
+    finally:
+        if descriptor is not None:
+            os.close(descriptor)
+
+
+def _try_lock(descriptor: int, path: Path) -> bool:
+    if sys.platform == "win32":
+        raise OSError(errno.ENOLCK, os.strerror(errno.ENOLCK))
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # The previous holder of the lock might have removed or renamed the file.
+        return os.path.samestat(os.fstat(descriptor), path.lstat())
+    except (BlockingIOError, FileNotFoundError):
+        return False

@@ -57,6 +57,7 @@ FACADE = {"__init__", "__main__", "aio"}
 
 ALLOWED_ALWAYS: dict[str, set[str]] = {
     "client": {
+        "disk",
         "errors",
         "pb",
         "version",

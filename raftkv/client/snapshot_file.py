@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import errno
+import glob
 import hashlib
 import os
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
+from raftkv.disk import RANDOM_PART, claim, locked_if_free
 from raftkv.errors import DataLoss
 
 BLOCK_BYTES: Final = 512
@@ -58,7 +61,8 @@ class SnapshotFile:
 @contextmanager
 def written_whole(path: Path) -> Iterator[BinaryIO]:
     """A context manager that writes a new file. The file has a temporary name until the `with` block has ended without
-    an error and all data is on the disk. After an error, the temporary file is removed.
+    an error and all data is on the disk. After an error, the temporary file is removed. If the process is killed, the
+    next call for the same path removes it.
 
     Only the owner of the file can read it, because it contains all values of the store.
 
@@ -68,14 +72,34 @@ def written_whole(path: Path) -> Iterator[BinaryIO]:
     # The new file would replace the device itself. In /dev, even links to regular files must stay.
     if path.exists() and (not path.is_file() or path.absolute().parent == Path("/dev")):
         raise OSError(errno.EINVAL, "not a regular file", str(path))
-    descriptor, part = tempfile.mkstemp(prefix=f"{path.name}.", suffix=".part", dir=path.parent)
+    _remove_abandoned_parts(path)
+    descriptor, part = _create_part(path)
     try:
         with open(descriptor, "wb") as file:
             yield file
             file.flush()
             os.fsync(file.fileno())
-        os.replace(part, path)
+            if sys.platform == "win32":  # Windows cannot rename an open file. Elsewhere, it must stay locked.
+                file.close()
+            os.replace(part, path)
     except BaseException:
         with suppress(OSError):
             os.unlink(part)
         raise
+
+
+def _create_part(path: Path) -> tuple[int, str]:
+    """Create and lock a temporary file beside `path`. Returns its descriptor and its name."""
+    while True:
+        descriptor, part = tempfile.mkstemp(prefix=f"{path.name}.", suffix=".part", dir=path.parent)
+        if claim(descriptor, Path(part)):
+            return descriptor, part
+        os.close(descriptor)
+
+
+def _remove_abandoned_parts(path: Path) -> None:
+    for part in path.parent.glob(f"{glob.escape(path.name)}.{RANDOM_PART}.part"):
+        # A file that cannot be removed, such as one of another user, must not prevent a backup.
+        with suppress(OSError), locked_if_free(part, os.O_RDWR) as is_abandoned:
+            if is_abandoned:
+                part.unlink()

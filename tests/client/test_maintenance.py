@@ -177,6 +177,17 @@ def test_simultaneous_snapshots_to_one_path_are_each_complete(tmp_path: Path) ->
     assert list(tmp_path.iterdir()) == [path]
 
 
+def test_a_snapshot_removes_the_temporary_files_of_killed_runs(tmp_path: Path) -> None:
+    others = {"saved[1].db.mine.part", "other.db.k2j_8x0q.part"}
+    for name in (*others, "saved[1].db.k2j_8x0q.part"):
+        (tmp_path / name).write_bytes(b"half")
+
+    with written_whole(tmp_path / "saved[1].db") as file:
+        file.write(b"whole")
+
+    assert {path.name for path in tmp_path.iterdir()} == {*others, "saved[1].db"}
+
+
 def test_a_snapshot_does_not_replace_a_pipe(tmp_path: Path) -> None:
     """`raftkv snapshot save /dev/stdout` replaced the device by a file if root ran the command."""
     pipe = tmp_path / "pipe"
