@@ -54,6 +54,7 @@ LONG: Final[Mapping[str, tuple[str, ...]]] = {
         "server/test_damaged_log.py",
         "server/test_data_dir.py",
         "server/test_full_disk.py",
+        "server/test_interrupted_restore.py::test_an_interrupted_restore_prevents_the_start_until_it_is_repeated",
         "server/test_restoring.py",
         "server/test_stopping.py",
     ),

@@ -24,6 +24,7 @@ from raftkv.net.addresses import check_no_login, parse_initial_cluster, parse_ur
 from raftkv.net.tls_config import PEER_TLS_FIELDS, TlsConfig
 from raftkv.server.bootstrap import stored_identity
 from raftkv.server.reachable import are_same_places, find_reachable_host, own_addresses
+from raftkv.server.restoring import refuse_unfinished_restore
 
 log = logging.getLogger("raftkv")
 
@@ -43,6 +44,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
 
     Raises:
         ConfigError: a value is wrong; the message names the flag and the allowed values.
+        DataDirError: the node would start with an empty store, although data is waiting to be restored.
     """
     flags = flags | _fitting_times(flags, given)
     if flags["join"]:
@@ -53,6 +55,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
             f"--name: {flags['name']!r} contains '/', so a --data-dir is needed: the default is NAME.raftkv"
         )
     data_dir = Path(flags["data_dir"] or f"{flags['name']}.raftkv")
+    refuse_unfinished_restore(data_dir)
 
     def urls(name: str) -> tuple[str, ...]:
         text = flags[name]

@@ -225,6 +225,7 @@ def restore(
     if bump_revision > REVISIONS_MAX:
         raise bad_arguments(f"--bump-revision: {bump_revision}; allowed: up to {REVISIONS_MAX}")
     path = _existing(arguments[0], "open")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete copy.
 
     from raftkv.config import DEFAULT_PEER_URL, DEFAULT_TOKEN, ServerConfig, parse_initial_cluster, parse_urls
     from raftkv.server.restoring import restore as make_data_dir

@@ -6,34 +6,44 @@ database is therefore complete only after the log was applied to it. The command
 copy of the database, even entries that might not be committed. A newly elected leader would also commit all entries of
 its log.
 
-A new data directory is created under another name, and renamed when it is complete. After a crash, a hidden directory
-with an incomplete copy can remain, which no node uses.
+A restore builds the new data directory in a hidden scratch directory, which it locks:
+
+    .NAME.restoring     beside the data directory NAME, if that does not exist. It is renamed to NAME at the end.
+    NAME/.restoring     if NAME exists, because it is usually the volume of a container. Its files are moved up at the
+                        end, raftkv.json last.
+
+The scratch directory is also the mark of an unfinished restore. It stays after an interruption, and a node refuses to
+start with an empty store until another restore has finished.
 """
 
 from __future__ import annotations
 
+import glob
 import os
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.disk import disk_errors, sync_directory
-from raftkv.errors import ConfigError, DataDirError
+from raftkv.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory
+from raftkv.errors import ConfigError, CorruptionError, DataDirError
 from raftkv.node import unapplied_entries
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
 from raftkv.state.mvcc.environment import DATA_FILE, check_host
+from raftkv.state.mvcc.environment import LOCK_FILE as DATABASE_LOCK_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity
-from raftkv.storage.data_dir import FORMAT_FILE, foreign_files
+from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, foreign_files
 from raftkv.storage.recovery import replay
 
 ENTRIES_AT_ONCE = 1000
 """Maximum number of log entries to apply before checking whether the database must be committed."""
+RESTORING = ".restoring"
+SNAPSHOT_PREFIX = ".snapshot-"
 
 
 def restore(
@@ -55,40 +65,106 @@ def restore(
         bump_revision: number that is added to the revision, and must be the same for every member (`make_new_cluster`).
 
     Raises:
-        DataDirError: the data directory is not empty or cannot be created, or the member that has the file `path` is
-            running.
+        DataDirError: the data directory is not empty or cannot be created, another restore is filling it, or the member
+            that has the file `path` is running.
         CorruptionError: the file or its log is damaged, or was not written by raftkv.
         ConfigError: the log that belongs to the data file is missing.
         StorageError: the disk failed.
     """
     check_host()
     target = config.data_dir
-    _check_free(target)
-    # If the data directory exists, fill it instead of replacing it, because it is usually the volume of a container.
-    is_there = target.is_dir()
     identity = Identity(config.cluster_id, config.member_id, config.name)
     bootstrap = Bootstrap(
         cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
     )
-    place = target if is_there else target.absolute().parent
-    with disk_errors(f"cannot make the data directory {target}"):
-        place.mkdir(parents=True, exist_ok=True)
-        scratch = Path(tempfile.mkdtemp(prefix=f".{target.name}.restoring-", dir=place))
-        try:
-            with closing(DataDir.open(scratch, create=identity)) as data_dir:
-                _copy_with_log(path, data_dir.state_path, skip_hash_check=skip_hash_check, without_log=without_log)
-                cluster_id = make_new_cluster(data_dir.state_path, bootstrap, bump_revision=bump_revision)
-                identity = replace(identity, cluster_id=cluster_id)
-                data_dir.change_owner(identity)
-            if is_there:
-                _move_up(scratch)
-            else:
-                scratch.rename(target)
-        except BaseException:
-            shutil.rmtree(scratch, ignore_errors=True)
-            raise
-        sync_directory(place)
+    with disk_errors(f"cannot make the data directory {target}"), _restoring(target) as scratch:
+        with closing(DataDir.open(scratch, create=identity)) as data_dir:
+            _copy_with_log(path, data_dir.state_path, skip_hash_check=skip_hash_check, without_log=without_log)
+            cluster_id = make_new_cluster(data_dir.state_path, bootstrap, bump_revision=bump_revision)
+            identity = replace(identity, cluster_id=cluster_id)
+            data_dir.change_owner(identity)
+        _check_free(target)  # A node might have been starting when the restore began.
+        if scratch.name == RESTORING:
+            _move_up(scratch)
+        else:
+            scratch.rename(target)
+        sync_directory(scratch.parent)
     return identity
+
+
+def refuse_unfinished_restore(data_dir: Path) -> None:
+    """Raises DataDirError if a restore of this directory has begun, and the directory has no data yet."""
+    if not os.path.exists(data_dir / FORMAT_FILE) and (marks := _marks_of(data_dir)):
+        raise DataDirError(
+            f"the restore of {data_dir} has not finished: repeat raftkv snapshot restore, or remove {marks[0]} to start "
+            "without the snapshot"
+        )
+
+
+def _marks_of(target: Path) -> list[Path]:
+    """Return the scratch directories of unfinished restores. Those of earlier releases have a random suffix."""
+    beside = f".{glob.escape(target.name)}{RESTORING}"
+    patterns = (
+        (target, RESTORING),
+        (target, f".*{RESTORING}-{RANDOM_PART}"),
+        (target.parent, beside),
+        (target.parent, f"{beside}-{RANDOM_PART}"),
+    )
+    # Unlike `Path.glob`, this function finds nothing in a directory that cannot be read.
+    return [place / name for place, pattern in patterns for name in glob.glob(pattern, root_dir=place)]
+
+
+@contextmanager
+def _restoring(target: Path) -> Iterator[Path]:
+    """Yield an empty, locked scratch directory for a restore, and remove the files of earlier attempts.
+
+    After a failure, the scratch directory is emptied and stays as a mark. It is removed only if the input of a first
+    attempt is refused, or if `target` has data by now.
+
+    Raises:
+        DataDirError: `target` has other files, or another restore is filling it.
+    """
+    _check_free(target)
+    marks = _marks_of(target)
+    scratch = target / RESTORING if target.is_dir() else target.with_name(f".{target.name}{RESTORING}")
+    earlier = [mark for mark in marks if mark != scratch]
+    with ExitStack() as locks:
+        for mark in (*earlier, scratch):
+            mark.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if not locks.enter_context(locked_if_free(mark, os.O_RDONLY | os.O_DIRECTORY)):
+                raise DataDirError(f"another restore of {target} is running")
+        try:
+            sync_directory(scratch.parent)
+            for mark in (scratch, *earlier):
+                _undo(mark, target)
+            for mark in earlier:
+                mark.rmdir()
+            yield scratch
+        except BaseException as error:
+            with suppress(OSError):  # The original error is more useful, and the next restore cleans up again.
+                _undo(scratch, target)
+                is_refused = isinstance(error, (ConfigError, CorruptionError, DataDirError))
+                if (is_refused and not marks) or (target / FORMAT_FILE).exists():
+                    scratch.rmdir()
+            raise
+
+
+def _moved_up(mark: Path, target: Path) -> list[str]:
+    """Return the directories of `target` that an interrupted restore has moved there from `mark`."""
+    if mark.parent != target or not (mark / FORMAT_FILE).exists() or (target / FORMAT_FILE).exists():
+        return []
+    return [name for name in ("state", "wal") if (target / name).exists() and not (mark / name).exists()]
+
+
+def _undo(mark: Path, target: Path) -> None:
+    """Remove everything that an unfinished restore has written, except for its scratch directory itself."""
+    for name in _moved_up(mark, target):
+        shutil.rmtree(target / name)
+    for path in list(mark.iterdir()):
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
 
 
 def _copy_with_log(path: Path, state: Path, *, skip_hash_check: bool, without_log: bool) -> None:
@@ -141,17 +217,47 @@ def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes
         StorageError: the disk failed.
     """
     check_host()
-    with tempfile.TemporaryDirectory(prefix=".snapshot-", dir=scratch) as name:
+    _remove_abandoned_copies(scratch)
+    with _directory_for_copy(scratch) as copy:
         with DataDir.held(data_dir):
-            machine = _open_copy(data_dir, Path(name))
+            machine = _open_copy(data_dir, copy)
         with closing(machine), closing(machine.prepare_snapshot().stream()) as sealed:
             yield exported(sealed)
 
 
+@contextmanager
+def _directory_for_copy(place: Path) -> Iterator[Path]:
+    """Yield a temporary directory. Its lock is a file in it, because NFS does not lock directories for other hosts."""
+    while True:
+        with tempfile.TemporaryDirectory(prefix=SNAPSHOT_PREFIX, dir=place) as name:
+            lock = Path(name, LOCK_FILE)
+            try:
+                file = lock.open("ab")
+            except FileNotFoundError:
+                continue  # Another process took the new directory for abandoned.
+            with file:
+                if claim(file.fileno(), lock):
+                    yield lock.parent
+                    return
+
+
+def _remove_abandoned_copies(place: Path) -> None:
+    """Remove the directories of `_directory_for_copy` whose process was killed."""
+    for copy in place.glob(SNAPSHOT_PREFIX + RANDOM_PART):
+        # A directory that cannot be removed, such as one of another user, must not prevent a backup.
+        with suppress(OSError):
+            if copy.is_symlink() or not {LOCK_FILE, DATA_FILE, DATABASE_LOCK_FILE}.issuperset(os.listdir(copy)):
+                continue
+            with locked_if_free(copy / LOCK_FILE, os.O_RDWR | os.O_CREAT) as is_abandoned:
+                if is_abandoned:
+                    shutil.rmtree(copy)
+
+
 def _check_free(target: Path) -> None:
-    """Raises DataDirError if `target` is a file, or a directory that is not empty."""
+    """Raises DataDirError if `target` is a file, or a directory with other files than those of an unfinished restore."""
     with disk_errors(f"cannot look into {target}"):
-        names = foreign_files(os.listdir(target)) if target.is_dir() else []
+        moved = {name for mark in _marks_of(target) for name in _moved_up(mark, target)}
+        names = foreign_files(set(os.listdir(target)) - moved) if target.is_dir() else []
     if names or (os.path.lexists(target) and not target.is_dir()):
         held = f" and holds {names[0]}" if names else ""
         raise DataDirError(f'data-dir "{target}" exists{held}; allowed: a new directory, or an empty one')
@@ -162,6 +268,7 @@ def _move_up(scratch: Path) -> None:
     moved last, when all other files are in place.
     """
     for path in sorted(scratch.iterdir(), key=lambda path: path.name == FORMAT_FILE):
+        sync_directory(scratch.parent)  # The order must also hold after a power cut.
         path.rename(scratch.parent / path.name)
     scratch.rmdir()
 

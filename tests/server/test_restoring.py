@@ -501,7 +501,7 @@ def test_a_killed_restore_leaves_no_data_directory(small: Path, tmp_path: Path) 
     done = subprocess.run([sys.executable, "-c", script, str(small), str(tmp_path / "data")], check=False)
 
     assert done.returncode == 9
-    assert [path.name.startswith(".data.restoring-") for path in tmp_path.iterdir()] == [True]
+    assert [path.name for path in tmp_path.iterdir()] == [".data.restoring"]
     restore(small, config(tmp_path / "data"))
 
 
