@@ -24,7 +24,7 @@ from raftkv.net.addresses import check_no_login, parse_initial_cluster, parse_ur
 from raftkv.net.tls_config import PEER_TLS_FIELDS, TlsConfig
 from raftkv.server.bootstrap import stored_identity
 from raftkv.server.reachable import are_same_places, find_reachable_host, own_addresses
-from raftkv.server.restoring import refuse_unfinished_restore
+from raftkv.server.restoring import refuse_start_beside_etcd, refuse_unfinished_restore
 
 log = logging.getLogger("raftkv")
 
@@ -44,7 +44,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
 
     Raises:
         ConfigError: a value is wrong; the message names the flag and the allowed values.
-        DataDirError: the node would start with an empty store, although data is waiting to be restored.
+        DataDirError: the node would start with an empty store, although data is waiting to be restored or migrated.
     """
     flags = flags | _fitting_times(flags, given)
     if flags["join"]:
@@ -56,6 +56,8 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         )
     data_dir = Path(flags["data_dir"] or f"{flags['name']}.raftkv")
     refuse_unfinished_restore(data_dir)
+    if not flags["data_dir"]:
+        refuse_start_beside_etcd(flags["name"])
 
     def urls(name: str) -> tuple[str, ...]:
         text = flags[name]

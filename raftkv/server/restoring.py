@@ -101,6 +101,15 @@ def refuse_unfinished_restore(data_dir: Path) -> None:
         )
 
 
+def refuse_start_beside_etcd(name: str) -> None:
+    """Raises DataDirError if the default data directory of the member `name` is missing, and etcd's default exists."""
+    if not os.path.lexists(f"{name}.raftkv") and os.path.isdir(f"{name}.etcd/member"):
+        raise DataDirError(
+            f"{name}.etcd is a data directory of etcd, which raftkv does not read: start an empty store with "
+            f"--data-dir {name}.raftkv, and copy the running etcd with raftkv migrate etcd://HOST:PORT"
+        )
+
+
 def _marks_of(target: Path) -> list[Path]:
     """Return the scratch directories of unfinished restores. Those of earlier releases have a random suffix."""
     beside = f".{glob.escape(target.name)}{RESTORING}"

@@ -140,6 +140,27 @@ def configured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Call
     log.setLevel(before[2])
 
 
+def test_without_a_data_dir_a_node_does_not_start_empty_beside_the_data_of_etcd(
+    configured: Callable[..., ServerConfig], capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("pantry.etcd/member").mkdir(parents=True)
+
+    assert run(["serve", "--name", "pantry"]) == 1
+
+    (line,) = capsys.readouterr().err.splitlines()
+    assert re.search(r"pantry\.etcd is a data directory of etcd.*--data-dir pantry\.raftkv.*raftkv migrate", line)
+    assert configured("--name", "pantry", "--data-dir", "pantry.raftkv").data_dir == Path("pantry.raftkv")
+
+
+def test_a_node_that_has_its_own_directory_starts_beside_the_data_of_etcd(
+    configured: Callable[..., ServerConfig],
+) -> None:
+    Path("pantry.etcd/member").mkdir(parents=True)
+    Path("pantry.raftkv").mkdir()
+
+    assert configured("--name", "pantry").data_dir == Path("pantry.raftkv")
+
+
 def test_defaults_of_etcds_flags_are_accepted(configured: Callable[..., ServerConfig]) -> None:
     spelled_out = """
         --name default --snapshot-count 100000 --heartbeat-interval 100 --election-timeout 1000
