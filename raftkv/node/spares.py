@@ -13,6 +13,10 @@ therefore better than three voters of which one has failed, and two zones should
 Every learner is a spare. If a voter has failed, but no learner is ready to replace it, the voters stay the same. A
 change never replaces a voter that answers, and always leaves a set of voters of which a majority answers.
 `voter_keeper` carries out the planned changes of the voters.
+
+A promotion that enlarges the quorum, such as from one voter to two, makes the cluster depend on the promoted learners.
+If they fail before it is committed, not even a tie-breaker helps. Such a promotion waits for the end of their
+*probation*, in which a learner that has returned must answer without interruption.
 """
 
 from __future__ import annotations
@@ -44,6 +48,8 @@ class Standing:
     """Whether this member is healthy, and has received almost all log entries."""
     zone: str = ""
     """The member's failure domain (`--zone`); empty if unknown."""
+    probation_s: float = 0.0
+    """Number of seconds for which this learner must still answer before a quorum may depend on it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -102,6 +108,11 @@ def ready_spares(membership: Membership, standings: Mapping[NodeId, Standing]) -
     )
 
 
+def enlarges_quorum(membership: Membership, promoted: Collection[NodeId]) -> bool:
+    """Whether a majority needs more voters after these learners were added to the voters."""
+    return majority(len(membership.voters) + len(promoted)) > majority(len(membership.voters))
+
+
 def _filled(
     membership: Membership,
     standings: Mapping[NodeId, Standing],
@@ -126,7 +137,10 @@ def _filled(
         lead = _lead_of_a_zone(voters, standings)
         if not has_tie_breaker or lead <= lowest_lead:
             chosen, lowest_lead = frozenset(promoted), lead
-    return Exchange(promoted=chosen) if chosen else None
+    if not chosen:
+        return None
+    probation_s = max(standings[node].probation_s for node in chosen)
+    return Exchange(promoted=chosen, wait_s=probation_s if enlarges_quorum(membership, chosen) else 0.0)
 
 
 def _reduced(

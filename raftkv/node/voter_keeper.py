@@ -12,14 +12,16 @@ from typing import Final
 from raftkv.errors import RequestError
 from raftkv.node.members import Members
 from raftkv.node.node import Node
-from raftkv.node.spares import Exchange
-from raftkv.node.voter_watch import VoterWatch
+from raftkv.node.spares import Exchange, enlarges_quorum
+from raftkv.node.voter_watch import PROBATION_S, VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import NodeId
 
 log = logging.getLogger("raftkv.node")
 
 LOOK_S: Final = 0.25
+ANSWER_LOOK_S: Final = 0.002
+"""Interval at which the leader checks for the answer of a learner that it is about to promote."""
 CHANGE_S: Final = 5.0
 """Time limit for one change of the voters. If a change of the voters takes longer than this limit, this node stops
 waiting for it, and decides again from the current state of the members.
@@ -29,7 +31,7 @@ waiting for it, and decides again from the current state of the members.
 class VoterKeeper:
     """Args:
     settings, connected, zones: see `VoterWatch`.
-    look_s: interval at which the state of the members is checked.
+    look_s: interval at which the state of the members is checked. The probation of learners is proportional to it.
     """
 
     def __init__(
@@ -47,7 +49,13 @@ class VoterKeeper:
         self._look_s = look_s
         self._now = asyncio.get_running_loop().time
         self.watch = VoterWatch(
-            node.raft, settings=settings, connected=connected, zones=zones, now_s=self._now(), step_s=2 * look_s
+            node.raft,
+            settings=settings,
+            connected=connected,
+            zones=zones,
+            now_s=self._now(),
+            step_s=2 * look_s,
+            probation_s=PROBATION_S * look_s / LOOK_S,
         )
 
     async def run(self) -> None:
@@ -55,10 +63,27 @@ class VoterKeeper:
         while not self._node.stopped.done():
             self.watch.look(self._now())
             exchange = self.watch.planned()
-            if exchange is not None and not exchange.wait_s:
+            if exchange is not None and not exchange.wait_s and await self._is_confirmed(exchange):
                 await self._carry_out(exchange)
             # If no number of voters is set, this node only measures how long other members have not answered.
             await asyncio.sleep(self._look_s if self.watch.voters_wanted else 2 * self._look_s)
+
+    async def _is_confirmed(self, exchange: Exchange) -> bool:
+        """If a change enlarges the quorum, wait for the next answer of each learner that it promotes. A learner counts
+        as present for an election timeout after its last answer, so it might have failed already. Returns False if the
+        plan changes in the meantime.
+        """
+        raft = self._node.raft
+        if exchange.demoted or not enlarges_quorum(raft.membership, exchange.promoted):
+            return True
+        before = raft.status().followers
+        while not self._node.stopped.done() and self.watch.planned() == exchange:
+            followers = raft.status().followers
+            if all(followers[node].last_contact_tick != before[node].last_contact_tick for node in exchange.promoted):
+                return True
+            await asyncio.sleep(ANSWER_LOOK_S)
+            self.watch.look(self._now())
+        return False
 
     async def _carry_out(self, exchange: Exchange) -> None:
         gone_s = max((self.watch.gone_s.get(node, 0.0) for node in exchange.demoted), default=0.0)

@@ -24,6 +24,10 @@ BEHIND_MAX: Final = 1000
 """A learner is ready to become a voter if it lacks at most this many log entries. If a learner lacks only this number
 of log entries, it can receive them within a fraction of a second.
 """
+PROBATION_S: Final = 2.0
+"""Time for which a learner that has returned must answer without interruption before a quorum may depend on it. A
+flapping link, or a host that hangs while it boots, often works for a shorter time.
+"""
 
 
 class VoterWatch:
@@ -34,6 +38,7 @@ class VoterWatch:
     now_s: the current time. Later calls of `look` must use the same clock.
     step_s: one call of `look` adds at most this number of seconds to the time for which a member has not answered. If
         more time has passed since the previous call, this node itself was stalled.
+    probation_s: see `PROBATION_S`.
     """
 
     def __init__(
@@ -45,14 +50,23 @@ class VoterWatch:
         zones: Callable[[], Mapping[NodeId, str]],
         now_s: float,
         step_s: float,
+        probation_s: float = PROBATION_S,
     ) -> None:
         self._raft = raft
         self._settings = settings
         self._connected = connected
         self._zones = zones
         self._step_s = step_s
+        self._probation_s = probation_s
         self._now_s = now_s
         self._gone_s: dict[NodeId, float] = {}
+        self._answered_s: dict[NodeId, float] = {}
+        """Learners that answer this leader, and the time for which they have answered without interruption."""
+        self._newcomers: set[NodeId] = set()
+        """Learners that this leader has added, and that have never stopped answering. They have no probation, so that
+        a new cluster is complete as soon as possible.
+        """
+        self._members = frozenset(raft.membership.members)
         self._voters = raft.membership.voters
         self._changed_at: float | None = None
         self._ended_at = {
@@ -106,16 +120,32 @@ class VoterWatch:
         )
 
     def look(self, now_s: float) -> None:
-        """Update how long each member has not answered, and record changes of the voters."""
+        """Update how long each member has answered or not answered, and record changes of the voters."""
         passed_s, self._now_s = min(now_s - self._now_s, self._step_s), now_s
         present, membership = self._present(), self._raft.membership
         self._gone_s = {
             node: 0.0 if node in present else self._gone_s.get(node, 0.0) + passed_s for node in membership.members
         }
+        self._look_at_learners(present, passed_s)
         if not membership.is_joint and membership.voters != self._voters:
             self._ended_at[self._voters] = self._changed_at = now_s
             self._voters = membership.voters
         self._ended_at = {voters: at for voters, at in self._ended_at.items() if now_s - at < SETTLE_S}
+
+    def _look_at_learners(self, present: set[NodeId], passed_s: float) -> None:
+        membership = self._raft.membership
+        learners = membership.learners if self._raft.role is RoleName.LEADER else frozenset()
+        before, self._members = self._members, frozenset(membership.members)
+        if before < self._members:  # A member that has lost its data is no newcomer: its new ID replaces the old one.
+            self._newcomers |= self._members - before
+        interrupted = self._answered_s.keys() - present
+        self._newcomers &= learners - interrupted
+        self._answered_s = {
+            node: self._answered_s[node] + passed_s if node in self._answered_s else 0.0 for node in learners & present
+        }
+
+    def _probation_left_s(self, node: NodeId) -> float:
+        return 0.0 if node in self._newcomers else max(0.0, self._probation_s - self._answered_s.get(node, 0.0))
 
     def _present(self) -> set[NodeId]:
         """Return the members that currently answer. A follower does not know which members answer the leader, so it
@@ -134,6 +164,7 @@ class VoterWatch:
                 gone_s=self._gone_s.get(node, 0.0),
                 is_current=node in followers and _is_current(followers[node], commit_index),
                 zone=zones.get(node, ""),
+                probation_s=self._probation_left_s(node),
             )
             for node in raft.membership.members
         }

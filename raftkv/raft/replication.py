@@ -298,6 +298,7 @@ class Replication:
                 in_flight_count=len(progress.in_flight),
                 is_learner=not state.membership.is_voter(node),
                 severity=progress.severity,
+                last_contact_tick=progress.last_contact_tick,
             )
             for node, progress in self._progress.items()
             if not progress.removed_at_index

@@ -25,6 +25,8 @@ class FollowerStatus:
     is_learner: bool
     severity: int | None = None
     """How unhealthy the follower is; None if it has not reported this in the current term."""
+    last_contact_tick: int = 0
+    """The leader's tick count at the time of the follower's last response."""
 
 
 @dataclass(frozen=True, slots=True)

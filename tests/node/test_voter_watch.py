@@ -1,11 +1,13 @@
-"""What a node remembers about earlier voters, so that no replacement is undone soon after."""
+"""What a node measures and remembers about the members, and when it therefore changes the voters."""
 
 from __future__ import annotations
+
+import pytest
 
 from raftkv.node.spares import SETTLE_S
 from raftkv.node.voter_watch import VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
-from tests.raft.cluster import change, cluster, voters
+from tests.raft.cluster import Group, change, cluster, voters
 
 
 def test_a_restarted_leader_does_not_undo_a_replacement_that_it_finds_in_its_log() -> None:
@@ -24,3 +26,73 @@ def test_a_restarted_leader_does_not_undo_a_replacement_that_it_finds_in_its_log
     planned = watch.planned()
     assert planned is not None
     assert (planned.promoted, planned.demoted, planned.wait_s) == ({3}, {4}, SETTLE_S - 12)
+
+
+STEP_S = 0.25
+
+
+class Watched:
+    """The leader n1 of a cluster that should have `wanted` voters, with a clock that the test advances."""
+
+    def __init__(self, group: Group, *, wanted: int) -> None:
+        self.group, self.now_s = group.elect(1), 0.0
+        settings = ClusterSettings(voters=wanted)
+        self.watch = VoterWatch(
+            group[1], settings=lambda: settings, connected=lambda: group.up, zones=dict, now_s=0.0, step_s=STEP_S
+        )
+
+    def promoted_after(self, seconds: float) -> frozenset[int]:
+        """Let time pass, and return the learners whose promotion is due."""
+        for _ in range(round(seconds / STEP_S)):
+            self.group.tick(20)
+            self.now_s += STEP_S
+            self.watch.look(self.now_s)
+        planned = self.watch.planned()
+        return frozenset() if planned is None or planned.wait_s else planned.promoted
+
+    def promoted_after_an_interruption(self, learner: int, seconds: float) -> frozenset[int]:
+        self.group.crash(learner)
+        assert not self.promoted_after(STEP_S)
+        self.group.restart(learner)
+        return self.promoted_after(seconds)
+
+
+@pytest.mark.parametrize(("present", "wanted"), [(1, 2), (1, 3), (2, 4), (3, 4)])
+def test_learners_that_enlarge_the_quorum_must_answer_for_two_seconds(present: int, wanted: int) -> None:
+    learners = set(range(present + 1, wanted + 1))
+    leader = Watched(cluster(wanted, membership=voters(*range(1, present + 1), learners=learners)), wanted=wanted)
+
+    assert not leader.promoted_after(1.75)
+    assert leader.promoted_after(0.75) == learners
+
+
+def test_the_probation_of_a_learner_starts_again_after_an_interruption() -> None:
+    leader = Watched(cluster(2, membership=voters(1, learners=[2])), wanted=2)
+    leader.promoted_after(1.75)
+
+    assert not leader.promoted_after_an_interruption(2, 1.75)
+    assert leader.promoted_after(0.75) == {2}
+
+
+def test_the_third_voter_has_no_probation() -> None:
+    leader = Watched(cluster(3, membership=voters(1, 2, learners=[3])), wanted=3)
+
+    assert leader.promoted_after(STEP_S) == {3}
+
+
+def test_a_member_that_joins_has_no_probation_until_it_stops_answering() -> None:
+    leader = Watched(cluster(1, spare=[2]), wanted=2)
+
+    leader.group[1].propose_membership(change(1, learners=[2]), b"")
+
+    assert leader.promoted_after(STEP_S) == {2}
+    assert not leader.promoted_after_an_interruption(2, 1.75)
+
+
+def test_a_member_of_a_pair_that_returns_without_its_data_has_a_probation() -> None:
+    leader = Watched(cluster(2, membership=voters(1, learners=[2]), spare=[3]).crash(2), wanted=2)
+
+    leader.group[1].propose_membership(change(1, learners=[3]), b"")
+
+    assert not leader.promoted_after(1.75)
+    assert leader.promoted_after(0.75) == {3}

@@ -104,6 +104,7 @@ class Member:
             zones=dict,
             now_s=self.world.now / 1e6,
             step_s=2 * self.tick_length / 1e6,
+            probation_s=8 * self.tick_length / 1e6,
         )
         self.proposals = Proposals(self.id, self.incarnation)
         self.reads = Reads(first_context=self.incarnation << CONTEXT_BITS)
