@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raftkv.raft.quorum import majority
@@ -88,6 +88,8 @@ def next_exchange(
     """
     if not voters or membership.is_joint:
         return None
+    if has_tie_breaker:
+        standings = _with_assumed_zones(membership, standings)
     present = frozenset(node for node, one in standings.items() if not one.gone_s)
     exchange = (
         _filled(membership, standings, voters - len(membership.voters), recent_voters, has_tie_breaker=has_tie_breaker)
@@ -204,6 +206,23 @@ def _shrunk(
         zone = _zone(gone, standings)
         demoted.add(max(node for node in voters - {leader} if _zone(node, standings) != zone))
     return Exchange(demoted=frozenset(demoted), wait_s=max(0.0, replace_after_s - gone_s))
+
+
+def _with_assumed_zones(membership: Membership, standings: Mapping[NodeId, Standing]) -> Mapping[NodeId, Standing]:
+    """If the known zones are exactly two, assign each missing member of an unknown zone to the one with fewer voters.
+
+    A member names its zone when it connects, so a leader that has restarted does not know the zones of missing members.
+    They must not hide that the cluster has two zones, in which the leader has kept the numbers of voters equal.
+    """
+    zones = sorted({one.zone for one in standings.values()} - {""})
+    if len(zones) != 2:
+        return standings
+    assumed = dict(standings)
+    for node, one in sorted(standings.items()):
+        if one.gone_s and not one.zone:
+            counts = Counter(_zone(voter, assumed) for voter in membership.voters)
+            assumed[node] = replace(one, zone=min(zones, key=lambda zone: counts[zone]))
+    return assumed
 
 
 def _are_two_zones(standings: Mapping[NodeId, Standing]) -> bool:

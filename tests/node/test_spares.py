@@ -144,9 +144,9 @@ def test_the_spare_of_a_site_votes_after_the_other_site_was_lost() -> None:
 
 
 def in_zones(zones: str, *gone: int) -> dict[int, Standing]:
-    """Members 1, 2, 3, ... in the given zones."""
+    """Members 1, 2, 3, ... in the given zones; `?` stands for an unknown zone."""
     return {
-        node: Standing(zone=zone, is_current=node not in gone, gone_s=99.0 * (node in gone))
+        node: Standing(zone=zone.strip("?"), is_current=node not in gone, gone_s=99.0 * (node in gone))
         for node, zone in enumerate(zones, 1)
     }
 
@@ -162,3 +162,35 @@ def test_only_the_lost_voter_becomes_a_spare_if_the_zones_are_unequal() -> None:
 
 def test_a_single_voter_does_not_wait_for_all_members_of_both_zones() -> None:
     assert planned(members({1}, {2, 3}), in_zones("aab"), voters=4, has_tie_breaker=True) == exchange({3}, set())
+
+
+def test_two_sites_stay_equal_if_the_zone_of_a_missing_spare_is_unknown() -> None:
+    """The leader has restarted since n4 failed."""
+    assert planned(members({1, 3}, {2, 4}), in_zones("aab?", 4), voters=4, has_tie_breaker=True) is None
+
+
+def test_two_sites_shrink_equally_if_the_zone_of_the_missing_voter_is_unknown() -> None:
+    full = members({1, 2, 3, 4})
+
+    assert planned(full, in_zones("aab?", 4), voters=4, has_tie_breaker=True) == exchange(set(), {2, 4})
+    assert planned(full, in_zones("a?bb", 2), voters=4, has_tie_breaker=True) == exchange(set(), {2, 4})
+
+
+def test_two_sites_shrink_equally_if_the_zone_of_a_missing_spare_is_unknown() -> None:
+    standings = in_zones("aabb?", 4, 5)
+
+    assert planned(members({1, 2, 3, 4}, {5}), standings, voters=4, has_tie_breaker=True) == exchange(set(), {2, 4})
+
+
+def test_a_missing_voter_of_an_unknown_zone_shrinks_three_voters_only_by_itself() -> None:
+    assert planned(members({1, 2, 3}), in_zones("ab?", 3), has_tie_breaker=True) == exchange(set(), {3})
+
+
+def test_the_spare_of_a_site_votes_if_the_zone_of_the_lost_site_is_unknown() -> None:
+    assert planned(members({1}, {2, 3, 4}), in_zones("aa??", 3, 4), voters=4, has_tie_breaker=True) == exchange(
+        {2}, set()
+    )
+
+
+def test_a_running_member_without_a_zone_keeps_no_spare_from_voting() -> None:
+    assert planned(members({1, 3}, {2, 4}), in_zones("aab?"), voters=4, has_tie_breaker=True) == exchange({2, 4}, set())
