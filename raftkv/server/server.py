@@ -608,6 +608,7 @@ class Server:
             quota_bytes=self._config.quota_backend_bytes,
             in_use=lambda: machine.bytes_in_use,
             alarms=lambda: machine.alarms,
+            watch=self.voters.watch,
         )
 
     async def _hash_of(self, member: NodeId, revision: int, timeout_s: float) -> rpc_pb2.HashKVResponse:

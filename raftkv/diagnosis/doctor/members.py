@@ -13,6 +13,7 @@ from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb import rpc_pb2
+from raftkv.raft.types import NodeId
 
 ROUND_TRIPS_A_TIMEOUT: Final = 10
 """As in etcd, an election timeout should last at least ten round trips. If an election timeout is shorter than ten
@@ -20,6 +21,8 @@ round trips, a late packet can start an election.
 """
 ROUND_TRIP_MIN_S: Final = 0.001
 """Round trips shorter than this are never a problem."""
+NOSPACE_ENDS_AT: Final = 0.9
+"""Fraction of its quota below which a member clears its NOSPACE alarm; see `raftkv.server.background.space`."""
 
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
@@ -97,12 +100,9 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
     for kind, node in sorted(alarms):
         name = cluster.name_of(node)
         if kind == rpc_pb2.NOSPACE:
+            what, mend = _no_space(cluster, node)
             yield Finding(
-                check="alarm",
-                level=Level.CRITICAL,
-                what=f"NOSPACE: the database of {name} is beyond its quota",
-                why="all members refuse puts",
-                mend=_space_remedy(cluster),
+                check="alarm", level=Level.CRITICAL, what=f"NOSPACE: {what}", why="all members refuse puts", mend=mend
             )
         elif kind == rpc_pb2.CORRUPT:
             yield Finding(
@@ -112,6 +112,26 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
                 why="all members refuse writes",
                 mend=f"raftkv member replace {quote(name)} --wait 10m",
             )
+
+
+def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
+    """Return why a member has the NOSPACE alarm, and what ends it. Freeing space helps only if a running member needs
+    the space.
+    """
+    name, member = cluster.name_of(node), next((one for one in cluster.members if one.node == node), None)
+    is_any_full = any(
+        report.storage.database_bytes_in_use >= NOSPACE_ENDS_AT * report.storage.quota_bytes
+        for report in cluster.reports
+    )
+    is_unknown = member is not None and member.report is None and (member.is_heard or member.trouble == OLDER)
+    if is_any_full or is_unknown:
+        return f"the database of {name} is beyond its quota", _space_remedy(cluster)
+    if member is not None and member.report is None:
+        return (
+            f"{name} raised this alarm and is gone; the other members have enough space",
+            "raftkv alarm disarm; otherwise the leader clears the alarm within five minutes",
+        )
+    return f"the alarm of {name} is active, although the members have enough space", "raftkv alarm disarm"
 
 
 def _space_remedy(cluster: Cluster) -> str:

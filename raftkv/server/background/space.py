@@ -6,6 +6,9 @@ NOSPACE alarm makes all other nodes refuse new data, too, because every node sto
 stays active until an operator disarms it. In raftkv, the alarm ends by itself after deletes and a compaction have freed
 enough space. An operator can also disarm the NOSPACE alarm, but the alarm returns if the database still exceeds the
 quota.
+
+Each member clears only its own alarm. The leader clears the alarms of members that were removed, and the NOSPACE alarms
+of members that have been gone for long. A member that returns raises its alarm again if necessary.
 """
 
 from __future__ import annotations
@@ -14,10 +17,14 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 
+from raftkv.config import REPLACE_AFTER_S
 from raftkv.errors import RequestError
 from raftkv.node import Node
+from raftkv.node.health import Severity
+from raftkv.node.voter_watch import VoterWatch
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
+from raftkv.raft.types import NodeId
 from raftkv.server.services.context import Context
 from raftkv.server.services.dispatch import submit_command
 from raftkv.state.auth import THE_NODE
@@ -40,16 +47,23 @@ ACTIVATE, DEACTIVATE = rpc_pb2.AlarmRequest.ACTIVATE, rpc_pb2.AlarmRequest.DEACT
 
 class SpaceAlarm:
     """Raises and clears the NOSPACE alarm of one node. `in_use` returns the size of the database in bytes, without free
-    pages. `alarms` returns the active alarms of the cluster.
+    pages. `alarms` returns the active alarms of the cluster. `watch` measures how long members have been gone.
     """
 
     def __init__(
-        self, node: Node, *, quota_bytes: int, in_use: Callable[[], int], alarms: Callable[[], Alarms]
+        self,
+        node: Node,
+        *,
+        quota_bytes: int,
+        in_use: Callable[[], int],
+        alarms: Callable[[], Alarms],
+        watch: VoterWatch,
     ) -> None:
         self._node = node
         self._quota_bytes = quota_bytes
         self._in_use = in_use
         self._alarms = alarms
+        self._watch = watch
 
     async def run(self) -> None:
         """Check the size of the database regularly until the node stops."""
@@ -73,11 +87,27 @@ class SpaceAlarm:
             log.info("the database is below its quota again: %d of %d bytes", in_use, self._quota_bytes)
             yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=node_id, alarm=rpc_pb2.NOSPACE)
         if self._node.raft.role is RoleName.LEADER:
-            yield from self._of_nobody()
+            yield from self._abandoned()
 
-    def _of_nobody(self) -> Iterator[rpc_pb2.AlarmRequest]:
-        """Return the requests that clear the alarms of removed members, which can no longer clear them."""
+    def _abandoned(self) -> Iterator[rpc_pb2.AlarmRequest]:
+        """Yield the requests that clear the alarms of members that cannot clear them any more.
+
+        The CORRUPT alarm of a missing member stays, because the member would return with the same wrong data.
+        """
         members = {member.ID for member in self._node.members}
         for one in self._alarms():
-            if one.by_itself and one.member not in members:
+            is_abandoned = one.member not in members or (one.kind == rpc_pb2.NOSPACE and self._is_lost(one.member))
+            if one.by_itself and is_abandoned:
+                log.info("clears the alarm of %s, which is gone", self._node.name_of(one.member))
                 yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=one.member, alarm=one.message().alarm)
+
+    def _is_lost(self, member: NodeId) -> bool:
+        """Whether a member has been gone for `--replace-after`. A cluster that replaces voters late or never should not
+        refuse puts for that long, so the default of this flag is the limit.
+        """
+        limit_s = min(self._watch.replace_after_s or REPLACE_AFTER_S, REPLACE_AFTER_S)
+        if self._watch.gone_s.get(member, 0.0) < limit_s:
+            return False
+        # A member whose disk is almost full counts as gone, but it still applies entries and would raise the alarm again.
+        follower = self._node.raft.status().followers.get(member)
+        return not (follower is not None and follower.recent_active and follower.severity == Severity.FULL)

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from raftkv.diagnosis.doctor.cluster import OLDER
+from raftkv.diagnosis.doctor.cluster import OLDER, Cluster
 from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.machines import quantile_s
 from raftkv.diagnosis.doctor.quorum import may_stop
@@ -33,6 +33,15 @@ def of_n2(name: str, **values: object) -> Change:
 
 def alarm(kind: int) -> Change:
     return lambda reports: reports["n1"].alarms.append(rpc_pb2.AlarmMember(memberID=2, alarm=kind))
+
+
+def over_quota(reports: dict[str, report_pb2.NodeReport]) -> None:
+    alarm(rpc_pb2.NOSPACE)(reports)
+    of_n2("storage", database_bytes_in_use=3 << 30)(reports)
+
+
+def alarm_advice(cluster: Cluster) -> list[tuple[str, str]]:
+    return [(one.what, one.mend) for one in examine(cluster) if one.check == "alarm"]
 
 
 def far_apart(reports: dict[str, report_pb2.NodeReport]) -> None:
@@ -85,7 +94,7 @@ SICK: dict[str, tuple[str, Change, str, Level]] = {
         Level.WARNING,
     ),
     "few files": ("limit", of_n2("machine", open_files_max=1024), "n2 may open 1,024 files", Level.WARNING),
-    "no space": ("alarm", alarm(rpc_pb2.NOSPACE), "NOSPACE: the database of n2 is beyond", Level.CRITICAL),
+    "no space": ("alarm", alarm(rpc_pb2.NOSPACE), "NOSPACE: the alarm of n2 is active", Level.CRITICAL),
     "corrupt": ("alarm", alarm(rpc_pb2.CORRUPT), "CORRUPT: the data of n2 differ", Level.CRITICAL),
     "sick": (
         "health",
@@ -394,14 +403,37 @@ def test_doctor_does_not_wait_for_a_dead_member_to_catch_up(match_index: int) ->
 
 def test_doctor_does_not_suggest_to_compact_a_full_database_twice() -> None:
     reports = healthy()
-    alarm(rpc_pb2.NOSPACE)(reports)
-    before = examine(cluster_of(reports))
+    over_quota(reports)
+    before = alarm_advice(cluster_of(reports))
 
     every("load", compact_revision=50)(reports)
-    after = examine(cluster_of(reports))
+    ((_, after),) = alarm_advice(cluster_of(reports))
 
-    assert [one.mend for one in before] == [
-        "raftkv compaction 50 --physical --command-timeout 10m && raftkv defrag --cluster --command-timeout 10m"
+    assert before == [
+        (
+            "NOSPACE: the database of n2 is beyond its quota",
+            "raftkv compaction 50 --physical --command-timeout 10m && raftkv defrag --cluster --command-timeout 10m",
+        )
     ]
-    (advice,) = after
-    assert advice.mend.startswith("the history is compacted already: if the alarm stays for minutes, delete keys")
+    assert after.startswith("the history is compacted already: if the alarm stays for minutes, delete keys")
+
+
+def test_doctor_suggests_to_disarm_the_alarm_of_a_dead_member_only_if_the_others_have_space() -> None:
+    reports = healthy()
+    over_quota(reports)
+    without("n2", reports)
+    ((what, mend),) = alarm_advice(cluster_of(reports, {2: "connection refused"}))
+
+    every("storage", database_bytes_in_use=3 << 30)(reports)
+    ((_, mend_if_full),) = alarm_advice(cluster_of(reports, {2: "connection refused"}))
+
+    assert what == "NOSPACE: n2 raised this alarm and is gone; the other members have enough space"
+    assert mend.startswith("raftkv alarm disarm")
+    assert mend_if_full.startswith("raftkv compaction")
+
+
+def test_doctor_suggests_to_disarm_an_alarm_that_a_client_has_raised() -> None:
+    reports = healthy()
+    alarm(rpc_pb2.NOSPACE)(reports)
+
+    assert [mend for _, mend in alarm_advice(cluster_of(reports))] == ["raftkv alarm disarm"]
