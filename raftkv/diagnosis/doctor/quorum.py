@@ -13,9 +13,11 @@ from urllib.parse import urlsplit
 from raftkv.diagnosis.doctor.absence import START_NEW, called, reason, remedy
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
-from raftkv.diagnosis.doctor.tie_breaker import unreachable_record
+from raftkv.diagnosis.doctor.spares import next_change, spares_of
+from raftkv.diagnosis.doctor.tie_breaker import unreachable_record, unused_record
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.raft.quorum import majority
+from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import NodeId
 
 KINDS = ("machine", "disk", "address", "zone")
@@ -222,8 +224,26 @@ def may_stop(cluster: Cluster, member: Member) -> StopVerdict:
     if not cluster.survives(lost):
         others = listed(cluster.names(rest)) or "nobody"
         needed = majority(len(cluster.membership.voters))
-        left = f"{others} would be left of {len(cluster.membership.voters)}, and {needed} are needed"
+        left = f"{others} would be left of {len(cluster.membership.voters)}, and {needed} {'is' if needed == 1 else 'are'} needed"
+        reasons += _awaited(cluster, member)
         return StopVerdict(may_stop=False, why="; ".join([left, *reasons]), is_final=not reasons)
     return StopVerdict(
         may_stop=True, why=f"{listed(cluster.names(rest))} {'goes' if len(rest) == 1 else 'go'} on without it"
     )
+
+
+def _awaited(cluster: Cluster, member: Member) -> Iterator[str]:
+    """Describe what can still happen that lets the others continue without a member, apart from the return of a voter."""
+    voters, known = cluster.membership.voters, spares_of(cluster)
+    has_record = cluster.has_tie_breaker or bool(unused_record(cluster))
+    # Without a number of voters, a learner that has joined or has lost its data asks for its promotion itself.
+    possible_count = min(known.voters or len(cluster.members), len(cluster.members))
+    learners = [one.name for one in cluster.members if not one.is_voter]
+    if cluster.membership.is_joint:
+        yield "the voters are changing"
+    elif member.node in known.demoted:
+        yield next_change(cluster)
+    elif possible_count > len(voters) and (possible_count > 2 or has_record):
+        yield f"{listed(learners)} {'does' if len(learners) == 1 else 'do'} not vote yet"
+    elif has_record and len(voters) in VOTERS_TIED and (unable := voters - cluster.successors - {member.node}):
+        yield f"{listed(cluster.names(unable))} cannot use the tie-breaker record"

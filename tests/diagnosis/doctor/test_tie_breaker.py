@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.diagnosis.doctor.finding import Level
-from raftkv.diagnosis.doctor.quorum import may_stop
+from raftkv.diagnosis.doctor.quorum import StopVerdict, may_stop
 from raftkv.diagnosis.doctor.summary import examine
 from raftkv.diagnosis.doctor.tie_breaker import described
 from raftkv.pb import report_pb2
@@ -181,3 +183,55 @@ def test_with_one_of_four_members_missing_the_doctor_names_those_that_must_not_f
     (finding,) = [one for one in examine(cluster_of(reports, {4: "connection refused"})) if one.check == "quorum"]
 
     assert finding.what == "n1 must not fail: n4 is missing already"
+
+
+def verdict_on_n1(reports: dict[str, report_pb2.NodeReport]) -> StopVerdict:
+    cluster = cluster_of(reports)
+    return may_stop(cluster, cluster.members[0])
+
+
+def with_voters(
+    reports: dict[str, report_pb2.NodeReport], count: int, *, wanted: int
+) -> dict[str, report_pb2.NodeReport]:
+    """Only the first members vote, and the cluster should have `wanted` voters."""
+    for report in reports.values():
+        del report.voters[count:]
+    reports["n1"].spares.voters = wanted
+    return reports
+
+
+@pytest.mark.parametrize("is_running", [True, False], ids=["catching up", "still down"])
+def test_may_stop_waits_for_the_restarted_member_of_a_pair(is_running: bool) -> None:
+    reports = with_voters(pair(), 1, wanted=2)
+    if not is_running:
+        without("n2", reports)
+
+    why = "nobody would be left of 1, and 1 is needed; n2 does not vote yet"
+    assert verdict_on_n1(reports) == StopVerdict(may_stop=False, why=why, is_final=False)
+
+
+@pytest.mark.parametrize("wanted", [0, 3])
+def test_may_stop_waits_for_the_third_voter(wanted: int) -> None:
+    assert not verdict_on_n1(with_voters(healthy(), 2, wanted=wanted)).is_final
+
+
+def test_may_stop_waits_until_the_other_member_has_read_the_record() -> None:
+    reports = pair()
+    reports["n2"].tie_breaker.read_at = 0
+
+    why = "n2 would be left of 2, and 2 are needed; n2 cannot use the tie-breaker record"
+    assert verdict_on_n1(reports) == StopVerdict(may_stop=False, why=why, is_final=False)
+
+
+def test_may_stop_waits_for_the_end_of_a_joint_configuration() -> None:
+    reports = pair("n1 n2 n3")
+    for report in reports.values():
+        report.outgoing_voters[:] = [1, 2]
+
+    assert not verdict_on_n1(reports).is_final
+
+
+def test_may_stop_does_not_wait_for_a_learner_whose_vote_is_unwanted_or_would_not_help() -> None:
+    assert verdict_on_n1(with_voters(pair(), 1, wanted=1)).is_final
+    assert verdict_on_n1(with_voters(healthy(), 2, wanted=2)).is_final
+    assert verdict_on_n1(with_voters(healthy("n1 n2"), 1, wanted=2)).is_final
