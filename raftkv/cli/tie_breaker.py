@@ -37,7 +37,7 @@ def show(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Show the URL and the content of the tie-breaker record, and which members can read it. Also show which members could
     take over if half of the members failed.
 
-    The exit code is 1 if there is no record, or if a member cannot read it.
+    The exit code is 1 if there is no record, if a member cannot read it, or if it has a later term than the cluster.
     """
     settings = _settings(ctx, arguments, count=0)
 
@@ -48,7 +48,8 @@ def show(ctx: click.Context, arguments: tuple[str, ...]) -> None:
         cluster = reports.ask()
     state = described_as_json(cluster)
     click.echo(json.dumps(state) if settings.write_out == "json" else "\n".join(described(cluster)))
-    ctx.exit(Exit.OK if state["address"] and not state["troubles"] else Exit.FAILED)
+    is_usable = state["address"] and not state["troubles"] and not state["is_of_later_term"]
+    ctx.exit(Exit.OK if is_usable else Exit.FAILED)
 
 
 @tie_breaker.subcommand(

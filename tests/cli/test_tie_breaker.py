@@ -9,8 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.cli.reports import Reports
 from raftkv.lab.cluster import LocalCluster
 from tests.cli.conftest import Command
+from tests.diagnosis.doctor.reports import cluster_of
+from tests.diagnosis.doctor.test_tie_breaker import ADDRESS
+from tests.diagnosis.doctor.test_tie_breaker import pair as reports_of_pair
 from tests.server.process import Serving, servers_in
 from tests.support import wait_for
 
@@ -66,6 +70,17 @@ def test_a_record_that_another_voter_cannot_read_does_not_replace_the_present_on
         text = "raftkv: the tie-breaker was not changed: n2 cannot read the new record: the record does not exist"
         assert (done.code, done.out, done.err.decode()) == (1, b"", f"Error: {text}\n")
         assert raftkv(*at, "show").out.startswith(f"file://{tmp_path}\n".encode())
+
+
+def test_show_fails_if_the_record_has_a_later_term_than_the_cluster(
+    monkeypatch: pytest.MonkeyPatch, raftkv: Command
+) -> None:
+    reports = reports_of_pair(term=9)
+    monkeypatch.setattr(Reports, "ask", lambda _: cluster_of(reports))
+
+    done = raftkv("tie-breaker", "show")
+
+    assert (done.code, done.out.decode().splitlines()[-1]) == (1, f"raftkv tie-breaker set {ADDRESS}")
 
 
 def test_doctor_and_show_say_why_the_flag_has_no_effect_until_the_record_can_be_created(

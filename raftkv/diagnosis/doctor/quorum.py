@@ -14,7 +14,7 @@ from raftkv.diagnosis.doctor.absence import START_NEW, called, reason, remedy
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
-from raftkv.diagnosis.doctor.tie_breaker import unreachable_record, unused_record
+from raftkv.diagnosis.doctor.tie_breaker import later_record_remedy, unreachable_record, unused_record
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.raft.quorum import majority
 from raftkv.raft.tie_breaker import VOTERS_TIED
@@ -98,7 +98,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             check="quorum",
             what=f"the cluster has {voters} voting members",
             why=f"it survives as many failures as {voters - 1} would, and one more machine can fail",
-            mend=_one_more_voter(cluster),
+            mend=later_record_remedy(cluster) or _one_more_voter(cluster),
         )
     for fate in shared_fates(cluster):
         names = cluster.names(fate.members)
@@ -172,13 +172,15 @@ def _none_to_spare(cluster: Cluster) -> Finding:
     is_any = len(needed) == len(cluster.serving)
     if not missing:
         has_learner = len(cluster.members) > len(voters)
+        or_record = (
+            "" if has_learner or cluster.has_tie_breaker else "; or, for two machines, raftkv tie-breaker set URL"
+        )
         return Finding(
             check="quorum",
             level=Level.CRITICAL,
             what=f"the cluster has {len(voters)} voting members",
             why=f"the loss of {'either' if is_any else listed(sorted(needed))} ends the service",
-            mend=_one_more_voter(cluster)
-            + ("" if has_learner or cluster.has_tie_breaker else "; or, for two machines, raftkv tie-breaker set URL"),
+            mend=later_record_remedy(cluster) or _one_more_voter(cluster) + or_record,
         )
     what = f"{listed([one.name for one in missing])} {'is' if len(missing) == 1 else 'are'} missing already"
     told = [reason(cluster, one) for one in missing if one.answer is not None or not one.was_started]

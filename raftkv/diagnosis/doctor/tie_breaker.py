@@ -5,6 +5,7 @@ outside the cluster, and lets half of the voters continue.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from shlex import quote
 from typing import Any, Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster
@@ -49,6 +50,13 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             mend=f"make {failing[0].tie_breaker.address} reachable"
             + (", or raftkv tie-breaker set URL" if cluster.has_quorum else ""),
         )
+    if (later := later_record(cluster)) is not None:
+        yield Finding(
+            check="tie-breaker",
+            what=f"the tie-breaker record at {later.address} is of term {later.term}, and the cluster is only at term {_term(cluster)}",
+            why="the members that answer may lack acknowledged writes, so the record lets none of them take over",
+            mend=later_record_remedy(cluster),
+        )
     newest = max(reports, key=lambda one: one.tie_breaker.read_at)
     is_old = newest.tie_breaker.read_at - cluster.leader_since > SEALED_AFTER_S
     if cluster.leader and is_old and not failing and newest.tie_breaker.term < cluster.term:
@@ -58,6 +66,39 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why="a member that has lost its data could take over",
             mend="check that members may write the record; their logs have the reason",
         )
+
+
+def later_record(cluster: Cluster) -> TieBreaker | None:
+    """Return the tie-breaker's record if it has a later term than the members that answer, so that it admits none of
+    them. Either they were restored from older copies, or a missing member has continued without them.
+    """
+    readers = [one for one in cluster.reports if one.tie_breaker.read_at and not one.tie_breaker.trouble]
+    if not readers or cluster.successors:
+        return None
+    # A member that lags might still read a record that the cluster has replaced, so prefer the leader's report.
+    record = max(readers, key=lambda one: (one.header.member_id == cluster.leader, one.tie_breaker.read_at)).tie_breaker
+    return record if record.term > _term(cluster) else None
+
+
+def _term(cluster: Cluster) -> int:
+    """The latest term of the members that answer. Without a quorum, only their logs count, because failed elections
+    raise a term, too.
+    """
+    return max(one.header.raft_term if cluster.has_quorum else one.last_term for one in cluster.reports)
+
+
+def later_record_remedy(cluster: Cluster) -> str:
+    """Describe how to replace a record of a later term; an empty string if the record has no later term."""
+    record = later_record(cluster)
+    if record is None:
+        return ""
+    command = f"raftkv tie-breaker set {quote(record.address)}"
+    missing = [one.name for one in cluster.members if one.answer is None and one.was_started and not one.is_heard]
+    if not missing:
+        return command
+    return (
+        f"start {listed(missing)} again, which may have later writes; if that is impossible or does not help: {command}"
+    )
 
 
 def unreachable_record(cluster: Cluster) -> str:
@@ -92,8 +133,9 @@ def described(cluster: Cluster) -> list[str]:
         lines.append(
             f"not needed now: {voters} {'member votes' if voters == 1 else 'members vote'}, and it is for 2 or 4"
         )
-    if is_tied and state["readers"] and not state["successors"]:
+    if state["is_of_later_term"]:
         lines.append(f"{listed(state['readers'])} may lack acknowledged writes: the record is of a later term")
+        lines.append(later_record_remedy(cluster))
     return lines
 
 
@@ -110,5 +152,6 @@ def described_as_json(cluster: Cluster) -> dict[str, Any]:
         "half": sorted(map(cluster.name_of, record.half)),
         "readers": [one.name for one in reports if one.tie_breaker.read_at and not one.tie_breaker.trouble],
         "troubles": troubles,
+        "is_of_later_term": later_record(cluster) is not None,
         "successors": sorted(cluster.names(cluster.successors)),
     }

@@ -235,3 +235,34 @@ def test_may_stop_does_not_wait_for_a_learner_whose_vote_is_unwanted_or_would_no
     assert verdict_on_n1(with_voters(pair(), 1, wanted=1)).is_final
     assert verdict_on_n1(with_voters(healthy(), 2, wanted=2)).is_final
     assert verdict_on_n1(with_voters(healthy("n1 n2"), 1, wanted=2)).is_final
+
+
+@pytest.mark.parametrize("names", ["n1 n2", "n1 n2 n3", "n1 n2 n3 n4"])
+def test_every_advice_for_a_record_of_a_later_term_is_to_create_a_new_one(names: str) -> None:
+    cluster = cluster_of(pair(names, term=9))
+
+    found = examine(cluster)
+
+    assert [one.what for one in found if one.check == "tie-breaker"] == [
+        f"the tie-breaker record at {ADDRESS} is of term 9, and the cluster is only at term 3"
+    ]
+    assert {one.mend for one in found} == {described(cluster)[-1]} == {f"raftkv tie-breaker set {ADDRESS}"}
+
+
+@pytest.mark.parametrize("leader", [0, 1], ids=["no quorum", "an old copy of the only voter"])
+def test_a_missing_member_should_start_before_a_record_of_a_later_term_is_replaced(leader: int) -> None:
+    reports = with_voters(pair(term=9), 1 if leader else 2, wanted=2)
+    reports["n1"].leader = leader
+    without("n2", reports)
+
+    (finding,) = [one for one in examine(cluster_of(reports)) if one.check == "tie-breaker"]
+
+    assert finding.mend.startswith("start n2 again, which may have later writes; ")
+    assert f"raftkv tie-breaker set {ADDRESS}" in finding.mend
+
+
+def test_the_replaced_record_that_a_lagging_member_still_reads_is_not_reported() -> None:
+    reports = pair("n1 n2 n3")
+    reports["n3"].tie_breaker.term, reports["n3"].tie_breaker.read_at = 9, NOW + 1
+
+    assert examine(cluster_of(reports)) == []
