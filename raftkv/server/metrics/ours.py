@@ -12,6 +12,8 @@ from prometheus_client.registry import Collector
 from raftkv.diagnosis.doctor.cluster import TRAILING_ENTRIES, spare_of
 from raftkv.diagnosis.drill_result import DrillResult
 from raftkv.raft import RoleName
+from raftkv.raft.status import RaftStatus
+from raftkv.raft.tie_breaker import VOTERS_TIED, TieBreakerRecord
 from raftkv.server import Sources
 from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.metrics.names import OUR_HELP
@@ -42,7 +44,9 @@ class OwnCollector(Collector):
         yield _gauge("voters", len(raft.membership.voters))
         yield _gauge("learners", len(raft.membership.learners))
         if raft.role is RoleName.LEADER:  # Only the leader knows which members it reaches.
-            yield _gauge("failures_tolerated", max(0, self._spare()))
+            yield _gauge(
+                "failures_tolerated", failures_tolerated(raft.status(), self._sources.node.tie_breaker.content)
+            )
         yield self._spares()
         yield from self._tie_breaker()
         yield _gauge("last_failover_timestamp_seconds", flight.failover_at)
@@ -54,17 +58,6 @@ class OwnCollector(Collector):
         yield _gauge("last_drill_outage_seconds", self.drill.outage_s if self.drill else 0)
         yield self._round_trips()
         yield self._certificate_ends()
-
-    def _spare(self) -> int:
-        status = self._sources.node.raft.status()
-        followers = status.followers.items()
-        serving = {
-            node
-            for node, one in followers
-            if one.recent_active and status.commit_index - one.match_index <= TRAILING_ENTRIES
-        }
-        successors = status.membership.voters if self._sources.node.tie_breaker.content is not None else ()
-        return spare_of(status.membership, serving | {status.node_id}, successors)
 
     def _spares(self) -> Metric:
         family, voters = _family("spares"), self._sources.voters
@@ -103,3 +96,16 @@ def _gauge(name: str, value: float, **labels: str) -> Metric:
 
 def _family(name: str, *labels: str) -> GaugeMetricFamily:
     return GaugeMetricFamily(PREFIX + name, OUR_HELP[PREFIX + name], labels=labels)
+
+
+def failures_tolerated(status: RaftStatus, record: TieBreakerRecord | None) -> int:
+    """Return how many more voters can fail, from the leader's status and its last read of the tie-breaker's record."""
+    membership = status.membership
+    serving = {
+        node
+        for node, one in status.followers.items()
+        if one.recent_active and status.commit_index - one.match_index <= TRAILING_ENTRIES
+    }
+    is_tied = len(membership.voters) in VOTERS_TIED and not membership.is_joint
+    successors = membership.voters if is_tied and record is not None and record.term <= status.term else ()
+    return max(0, spare_of(membership, serving | {status.node_id}, successors))

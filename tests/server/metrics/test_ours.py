@@ -7,7 +7,10 @@ import time
 import pytest
 
 from raftkv.diagnosis.drill_result import KEY, DrillResult
+from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server.metrics.names import OUR_HELP
+from raftkv.server.metrics.ours import failures_tolerated
+from tests.raft.cluster import cluster as cores
 from tests.server.gateway.http import Http, b64
 from tests.server.metrics.test_metrics import samples_of, value
 from tests.server.process import wait_until
@@ -27,6 +30,17 @@ def test_a_cluster_of_one_reports_no_tolerated_failure(ours: Http) -> None:
     assert (value(ours, "raftkv_voters"), value(ours, "raftkv_failures_tolerated")) == (1, 0)
     assert value(ours, "raftkv_clock_timestamp_seconds") == pytest.approx(time.time(), abs=20)
     assert value(ours, "raftkv_last_failover_timestamp_seconds") == 0
+
+
+@pytest.mark.parametrize(
+    ("voters", "record_term", "expected"), [(1, 1, 0), (2, 1, 1), (3, 1, 1), (4, 1, 2), (2, 9, 0), (4, 9, 1)]
+)
+def test_a_tie_breaker_counts_only_for_two_or_four_voters_and_without_a_later_term(
+    voters: int, record_term: int, expected: int
+) -> None:
+    leader = cores(voters).elect(1)[1]
+
+    assert failures_tolerated(leader.status(), TieBreakerRecord(record_term)) == expected
 
 
 def test_every_put_counts_in_the_latency_histogram(ours: Http) -> None:
