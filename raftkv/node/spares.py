@@ -9,6 +9,7 @@ With a tie-breaker, half of the voters can continue without the other half (`raf
 therefore better than three voters of which one has failed, and two zones should have equal numbers of voters:
 
     a voter has been gone long, and there is no spare ─► it becomes a spare, and so does one of the other zone
+    voters are missing, and one zone has more        ─► its surplus voters become spares
 
 Every learner is a spare. If a voter has failed, but no learner is ready to replace it, the voters stay the same. A
 change never replaces a voter that answers, and always leaves a set of voters of which a majority answers.
@@ -27,6 +28,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from raftkv.raft.quorum import majority
+from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import Membership, NodeId
 
 SETTLE_S: Final = 60.0
@@ -97,6 +99,8 @@ def next_exchange(
         or _replaced(membership, standings, replace_after_s, recent_voters)
         or (_shrunk(leader, membership, standings, replace_after_s) if has_tie_breaker else None)
     )
+    if exchange is None and has_tie_breaker and len(membership.voters) < voters:
+        exchange = _balanced(leader, membership, standings, replace_after_s, quiet_s=quiet_s)
     if exchange is None:
         return None
     after = (membership.voters | exchange.promoted) - exchange.demoted
@@ -206,6 +210,31 @@ def _shrunk(
         zone = _zone(gone, standings)
         demoted.add(max(node for node in voters - {leader} if _zone(node, standings) != zone))
     return Exchange(demoted=frozenset(demoted), wait_s=max(0.0, replace_after_s - gone_s))
+
+
+def _balanced(
+    leader: NodeId,
+    membership: Membership,
+    standings: Mapping[NodeId, Standing],
+    replace_after_s: float,
+    *,
+    quiet_s: float,
+) -> Exchange | None:
+    """Demote voters of the larger of two zones until both have the same number. The zones become unequal if a zone was
+    lost, and only some of its members return.
+
+    The change waits for the rest of the smaller zone until the voters have settled, unless a member of this zone has
+    been gone for `replace_after_s` already.
+    """
+    voters = membership.voters
+    lead = _lead_of_a_zone(voters, standings)
+    if not replace_after_s or not lead or len(voters) - lead not in VOTERS_TIED:
+        return None
+    ((larger, _),) = Counter(_zone(node, standings) for node in voters).most_common(1)
+    surplus = sorted(node for node in voters - {leader} if _zone(node, standings) == larger)[-lead:]
+    gone_s = max(one.gone_s for one in standings.values() if one.zone != larger)
+    wait_s = min(SETTLE_S - quiet_s, replace_after_s - gone_s) if gone_s else SETTLE_S - quiet_s
+    return Exchange(demoted=frozenset(surplus), wait_s=max(0.0, wait_s))
 
 
 def _with_assumed_zones(membership: Membership, standings: Mapping[NodeId, Standing]) -> Mapping[NodeId, Standing]:

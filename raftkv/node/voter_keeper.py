@@ -108,4 +108,4 @@ def described(promoted: Collection[str], demoted: Collection[str], gone_s: float
         return (
             f"{', '.join(demoted)} became a spare after {gone_s:.0f} s without an answer, and no other spare was ready"
         )
-    return f"{', '.join(demoted)} became a spare, because there were too many voters"
+    return f"{', '.join(demoted)} became a spare, because there were too many voters in the cluster or in its zone"

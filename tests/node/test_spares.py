@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 
 from raftkv.node.spares import SETTLE_S, Exchange, Standing, next_exchange
 from raftkv.raft.types import Membership
@@ -194,3 +195,25 @@ def test_the_spare_of_a_site_votes_if_the_zone_of_the_lost_site_is_unknown() -> 
 
 def test_a_running_member_without_a_zone_keeps_no_spare_from_voting() -> None:
     assert planned(members({1, 3}, {2, 4}), in_zones("aab?"), voters=4, has_tie_breaker=True) == exchange({2, 4}, set())
+
+
+def test_two_sites_become_equal_again_if_only_one_member_of_a_lost_site_returns() -> None:
+    """A restart of n3 looks like the loss of its site while n4 is gone, so n2 votes in the meantime."""
+    for zones in ("aabb", "aab?"):
+        sites = partial(planned, others=in_zones(zones, 4), voters=4, quiet_s=0, has_tie_breaker=True)
+
+        assert sites(members({1, 2}, {3, 4})) == exchange({3}, set())
+        assert sites(members({1, 2, 3}, {4})) == exchange(set(), {2})
+        assert sites(members({1, 3}, {2, 4})) is None
+
+
+def test_the_larger_site_keeps_its_voters_while_the_other_site_may_still_be_starting() -> None:
+    sites = partial(planned, voters=4, quiet_s=1, replace_after_s=300, has_tie_breaker=True)
+
+    assert sites(members({1, 2, 3}), in_zones("aab")) == exchange(set(), {2}, wait_s=SETTLE_S - 1)
+    assert sites(members({1, 2, 3}, {4}), in_zones("aabb", 4)) == exchange(set(), {2}, wait_s=SETTLE_S - 1)
+
+
+def test_unequal_sites_stay_without_a_tie_breaker_or_with_the_wanted_number_of_voters() -> None:
+    assert planned(members({1, 2, 3}), in_zones("aab"), voters=4) is None
+    assert planned(members({1, 2, 3}), in_zones("aab"), voters=3, has_tie_breaker=True) is None

@@ -438,7 +438,7 @@ def _voters(event: Placed) -> str:
         return f"{promoted} became a voter, because voters were missing"
     if gone_s := event.get("gone_s", 0.0):
         return f"{demoted} became a spare after {duration(gone_s)} without an answer, and no other spare was ready"
-    return f"{demoted} became a spare, because there were too many voters"
+    return f"{demoted} became a spare, because there were too many voters in the cluster or in its zone"
 
 
 def _rebuild(event: Placed) -> str:
