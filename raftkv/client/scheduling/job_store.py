@@ -22,6 +22,7 @@ from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.key_queue import QueueEntry
 from raftkv.client.transaction import OPERATIONS, TxnBuilder, TxnOperation
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
+from raftkv.client.watches.watch_cursor import WatchEvent
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 
@@ -70,6 +71,18 @@ class JobStore:
         """Return the jobs that no worker has claimed."""
         claimed = {claim.key[len(self.taken) :] for claim in taken}
         return [job for job in jobs if job.key[len(self.jobs) :] not in claimed]
+
+    def frees_job(self, events: Iterable[WatchEvent]) -> bool:
+        """Return whether some changes have added a job, or have returned an unfinished job to the queue."""
+        released, finished = set(), set()
+        for event in events:
+            if event.key.startswith(self.taken) and event.kind == "delete":
+                released.add(event.key[len(self.taken) :])
+            elif event.key.startswith(self.jobs) and event.kind == "delete":
+                finished.add(event.key[len(self.jobs) :])
+            elif event.key.startswith(self.jobs) and event.item.version == 1:
+                return True
+        return bool(released - finished)
 
     def claim(self, job: KeyValue, lease: int, worker: bytes) -> rpc_pb2.TxnRequest:
         """Create a transaction that takes a job, unless another worker has taken it. The transaction can be repeated,

@@ -25,7 +25,6 @@ from raftkv.client.scheduling.job_store import PAGE, Claimed, JobStore
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import take_error
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
-from raftkv.client.watches.watch_cursor import WatchBatch
 from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, LeaseLost, NotFound, RequestError, Unavailable
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
@@ -216,19 +215,8 @@ class Worker:
         with contextlib.suppress(Compacted):
             async with watch_from(self._home, revision + 1, prefix=self._store.prefix) as events:
                 async for batch in events:
-                    if self._has_free_job(batch):
+                    if self._store.frees_job(batch):
                         return
-
-    def _has_free_job(self, batch: WatchBatch) -> bool:
-        """Return whether a batch of changes has added a job, or has returned an unfinished job to the queue."""
-        is_added = is_returned = is_finished = False
-        for event in batch:
-            if event.key.startswith(self._store.jobs):
-                is_added |= event.kind == "put" and event.item.version == 1
-                is_finished |= event.kind == "delete"
-            elif event.key.startswith(self._store.taken):
-                is_returned |= event.kind == "delete"
-        return is_added or (is_returned and not is_finished)
 
     async def _claim(self, job: KeyValue, lease: AsyncLease) -> Claimed | None:
         """Take a job. If the caller is cancelled while it takes the job, return the job to the queue. If a fork has

@@ -366,3 +366,18 @@ async def test_a_worker_reports_a_full_database(endpoint: str, name: str, monkey
 
         with pytest.raises(raftkv.ResourceExhausted, match="space exceeded"):
             await kv.queue(name).get(timeout=WAIT_S)
+
+
+async def test_a_waiting_worker_gets_a_job_that_returns_while_another_one_is_finished(endpoint: str, name: str) -> None:
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name, ttl=3600)
+        for _ in range(2):
+            await queue.put("render")
+        first, second = await queue.get(timeout=WAIT_S), await queue.get(timeout=WAIT_S)
+        waiting = asyncio.create_task(queue.get(timeout=WAIT_S))
+        for _ in range(5):  # The waiting worker reads the queue during these requests.
+            await queue.count()
+
+        await first.done(kv.op.delete(f"{name}/taken/{second.id}"))
+
+        assert (await waiting).id == second.id
