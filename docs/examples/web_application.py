@@ -23,7 +23,9 @@ import raftkv
 SETTINGS = "settings/"
 
 kv = raftkv.member(os.environ.get("DIRECTORY", "data"), join=os.environ.get("HOSTS", ""))
-settings = kv.mirror(SETTINGS)  # A dictionary with the settings of all hosts. Reading needs no request.
+# A dictionary with the settings of all hosts. Reading needs no request. If most hosts are down, a new worker begins with
+# the settings that this host has.
+settings = kv.mirror(SETTINGS, allow_stale=True)
 
 
 def app(request: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:

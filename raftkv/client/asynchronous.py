@@ -317,6 +317,7 @@ class AsyncClient(AsyncAdministration):
         codec: Codec = "text",
         on_change: OnChange | None = None,
         on_error: OnError | None = None,
+        allow_stale: bool = False,
         timeout: float | None = None,
     ) -> AsyncMirror:
         """Return a read-only dictionary with the values of all keys that have a prefix. The client keeps the dictionary
@@ -337,12 +338,16 @@ class AsyncClient(AsyncAdministration):
             on_error: function that is called with a name and an exception if a value cannot be decoded. If a value
                 cannot be decoded, the dictionary keeps the last value of this key that could be decoded. If the keys
                 cannot be read any more, `on_error` gets None instead of a name. By default, these errors are logged.
+            allow_stale: if no quorum answers within the timeout, begin with the values that one node has, which might
+                be old. The attribute `is_stale` of the dictionary is then True until a quorum answers.
             timeout: seconds for each request.
 
         Raises:
             RequestError: the keys cannot be read.
         """
-        task = MirrorTask(self.sender.home, prefix, codec, self.sender.seconds(timeout), on_change, on_error)
+        task = MirrorTask(
+            self.sender.home, prefix, codec, self.sender.seconds(timeout), on_change, on_error, allow_stale=allow_stale
+        )
         await task.start()
         return AsyncMirror(task)
 

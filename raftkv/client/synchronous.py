@@ -153,10 +153,13 @@ class Client:
         codec: Codec = "text",
         on_change: OnChange | None = None,
         on_error: OnError | None = None,
+        allow_stale: bool = False,
         timeout: float | None = None,
     ) -> Mirror:
         seconds = self.sender.seconds(timeout)
-        return self._kept(mirror_in_thread(self.sender.runner, prefix, codec, seconds, on_change, on_error))
+        return self._kept(
+            mirror_in_thread(self.sender.runner, prefix, codec, seconds, on_change, on_error, allow_stale=allow_stale)
+        )
 
     @described_by(AsyncClient.follow)
     def follow(

@@ -18,10 +18,11 @@ from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, 
 from types import TracebackType
 from typing import Any, Final, Literal, Self, TypeVar
 
-from raftkv.client.calls import Key, to_bytes
+from raftkv.client.calls import Key, range_request, to_bytes
 from raftkv.client.coordination.home import EngineProvider
 from raftkv.client.limits import checked_patience
 from raftkv.client.operation import Operation
+from raftkv.client.pages import Pages
 from raftkv.client.threads.ordered_calls import OrderedCalls
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
@@ -29,7 +30,7 @@ from raftkv.client.values import KeyValue
 from raftkv.client.watches.following import AsyncFollow, followed
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
-from raftkv.errors import Cancelled, ConfigError, DeadlineExceeded, Outcome, RequestError
+from raftkv.errors import Cancelled, ConfigError, DeadlineExceeded, Outcome, RequestError, Unavailable
 
 log = logging.getLogger("raftkv.client")
 
@@ -58,6 +59,7 @@ class MirrorTask:
         revision: revision of the store that the values belong to.
         errors: maps names to the reason why their current value cannot be decoded. If the current value of a name
             cannot be decoded, `values` keeps the last value that could be decoded.
+        is_stale: whether the values come from one node's own state, and no quorum has confirmed them yet.
     """
 
     def __init__(
@@ -68,6 +70,8 @@ class MirrorTask:
         timeout: float,
         on_change: OnChange | None,
         on_error: OnError | None,
+        *,
+        allow_stale: bool = False,
     ) -> None:
         if isinstance(codec, str) and codec not in CODECS:
             raise ConfigError(f"unknown codec {codec!r}; allowed: {', '.join(CODECS)}, or a function of bytes")
@@ -75,6 +79,8 @@ class MirrorTask:
         self.values: dict[str, Any] = {}
         self.errors: dict[str, Exception] = {}
         self.revision = 0
+        self.is_stale = False
+        self._allows_stale = allow_stale
         self._home = home
         self._convert = CODECS[codec] if isinstance(codec, str) else codec
         self._timeout = timeout
@@ -158,17 +164,40 @@ class MirrorTask:
             try:
                 async with AsyncFollow(_OnEngine(engine), followed(None, self.prefix), 0, self._timeout) as follow:
                     async for batch in follow:
+                        self.is_stale = False
                         self._take(batch, follow.state)
                         if first_read is not None and not first_read.done():
                             first_read.set_result(None)
             except RequestError as error:
                 if first_read is not None and not first_read.done():
-                    first_read.set_exception(error)
-                    return
+                    has_values = await self._begin_stale(engine, error)
+                    if first_read.done():  # The caller was cancelled.
+                        return
+                    if not has_values:
+                        first_read.set_exception(error)
+                        return
+                    first_read.set_result(None)
                 if isinstance(error, Cancelled):
                     return
                 asyncio.get_running_loop().call_soon(self._on_error, None, error)
             await asyncio.sleep(RETRY_S)
+
+    async def _begin_stale(self, engine: Engine, error: RequestError) -> bool:
+        """After the first read has failed with `error`, read the keys without a quorum if this is allowed. Returns
+        whether the mirror has values now.
+        """
+        if not self._allows_stale or not isinstance(error, Unavailable | DeadlineExceeded):
+            return False
+        pages = Pages(range_request(prefix=self.prefix, serializable=True))
+        items: dict[bytes, KeyValue] = {}
+        try:
+            while (page := pages.next_page()) is not None:
+                items |= {item.key: item for item in pages.got(await engine.perform(page, self._timeout))}
+        except RequestError:  # The caller reports the first error.
+            return False
+        self.is_stale = True
+        self._take(WatchBatch(pages.revision, (), is_snapshot=True), items)
+        return True
 
     def _take(self, batch: WatchBatch, items: dict[bytes, KeyValue]) -> None:
         is_first = not self.revision
@@ -233,6 +262,11 @@ class _MirrorValues(Mapping[str, Any]):
     def revision(self) -> int:
         """The revision of the store that the current values belong to. The revision never decreases."""
         return self._task.revision
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the mirror has begun without a quorum (`allow_stale`), and has not reached one since."""
+        return self._task.is_stale
 
     @property
     def errors(self) -> Mapping[str, Exception]:
@@ -340,6 +374,8 @@ def mirror_in_thread(
     timeout: float,
     on_change: OnChange | None,
     on_error: OnError | None,
+    *,
+    allow_stale: bool = False,
 ) -> Mirror:
     """Create a mirror for the blocking client."""
     calls = OrderedCalls()
@@ -350,6 +386,7 @@ def mirror_in_thread(
         timeout,
         None if on_change is None else calls.wrapped(on_change),
         None if on_error is None else calls.wrapped(on_error),
+        allow_stale=allow_stale,
     )
 
     async def start(_: Engine) -> Mirror:
