@@ -1,83 +1,63 @@
-"""The released wheel, unpacked, and the commands that start it and the current code."""
+"""The current code, the code of each release, and clusters of either."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
-import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from raftkv.lab.cluster import LocalCluster
-
-ROOT = Path(__file__).parents[2]
-RELEASED = ROOT.parent / "shared" / "released"
+from raftkv.version import CLUSTER_VERSION
+from tests.versions.clusters import wait_for_cluster_version
+from tests.versions.releases import RELEASES, ROOT, Release, Version, unpack
 
 StartCluster = Callable[..., LocalCluster]
 
 
-@dataclass(frozen=True)
-class Version:
-    """A version of raftkv in its own directory, run with the current Python and dependencies."""
-
-    directory: Path
-
-    @property
-    def python(self) -> list[str]:
-        """-P keeps Python from importing raftkv from the current directory."""
-        return ["env", f"PYTHONPATH={self.directory}", sys.executable, "-P"]
-
-    @property
-    def serve(self) -> list[str]:
-        return [*self.python, "-m", "raftkv", "serve"]
-
-    def check(self) -> None:
-        """Testing the wrong version would prove nothing."""
-        where = [*self.python, "-c", "import raftkv; print(raftkv.__file__)"]
-        found = subprocess.run(where, capture_output=True, text=True, check=True).stdout
-        assert Path(found).is_relative_to(self.directory), f"{found.strip()} is not in {self.directory}"
+@pytest.fixture(params=RELEASES, ids=str)
+def release(request: pytest.FixtureRequest) -> Release:
+    """Each release in turn. `since` and `before` choose fewer."""
+    chosen: Release = request.param
+    return chosen
 
 
 @pytest.fixture(scope="session")
-def released_files() -> Path:
-    if not RELEASED.is_dir():
-        pytest.skip("../shared/released is not there, beside the checkout")
-    return RELEASED
+def code_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Release], Version]:
+    return cache(lambda release: unpack(release, tmp_path_factory.mktemp(f"release-{release}-")))
 
 
-@pytest.fixture(scope="session")
-def released(released_files: Path, tmp_path_factory: pytest.TempPathFactory) -> Version:
-    (wheel,) = released_files.glob("raftkv-*.whl")
-    version = Version(tmp_path_factory.mktemp("released"))
-    with zipfile.ZipFile(wheel) as packed:
-        packed.extractall(version.directory)
-    version.check()
-    return version
+@pytest.fixture
+def released(release: Release, code_of: Callable[[Release], Version]) -> Version:
+    return code_of(release)
 
 
 @pytest.fixture(scope="session")
 def today() -> Version:
-    version = Version(ROOT)
+    version = Version(ROOT, CLUSTER_VERSION)
     version.check()
     return version
 
 
 @pytest.fixture
 def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
-    """Start three nodes of a version with these flags. They end with the test."""
+    """Start nodes of a version with these flags, and wait until they use all its features. They end with the test."""
     with ExitStack() as stack:
 
-        def start(version: Version, *flags: str) -> LocalCluster:
-            cluster = stack.enter_context(
-                LocalCluster.create(
-                    tmp_path / "cluster", proxy=False, command=version.serve, flags=flags, with_reaper=True
-                )
+        def start(version: Version, *flags: str, nodes: int = 3, tie_breaker: str | None = None) -> LocalCluster:
+            cluster = LocalCluster.create(
+                tmp_path / "cluster",
+                nodes=nodes,
+                proxy=False,
+                tie_breaker=tie_breaker,
+                command=version.serve,
+                flags=flags,
+                with_reaper=True,
             )
-            cluster.up()
+            stack.enter_context(cluster).up()
+            wait_for_cluster_version(cluster.endpoints.values(), version.cluster_version)
             return cluster
 
         yield start

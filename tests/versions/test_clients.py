@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
-from pathlib import Path
-
 import pytest
 
-from tests.versions.conftest import StartCluster, Version
-
-PROGRAM = Path(__file__).with_name("client_through_a_failover.py")
+from tests.versions.clusters import DEADLINE_S, endpoints_of, settle
+from tests.versions.conftest import StartCluster
+from tests.versions.releases import Version, wait_until_ready
 
 
 @pytest.mark.parametrize("newer", ["nodes", "client"])
@@ -18,17 +15,10 @@ def test_watches_and_locks_work_between_clients_and_nodes_of_two_versions(
 ) -> None:
     client, nodes = (released, today) if newer == "nodes" else (today, released)
     cluster = start_cluster(nodes)
-    command = [*client.python, str(PROGRAM), ",".join(cluster.endpoints.values())]
 
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-    ) as program:
-        assert program.stdout is not None
-        if program.stdout.readline() == "ready\n":
-            cluster.kill(cluster.wait_for_leader())
-        try:
-            said, complaint = program.communicate("go on\n", timeout=90)
-        finally:
-            program.kill()
+    with client.run("client_through_a_failover.py", endpoints_of(cluster)) as program:
+        wait_until_ready(program)
+        cluster.kill(settle(cluster))
+        output, _ = program.communicate("go on\n", timeout=DEADLINE_S)
 
-    assert (program.returncode, said) == (0, "done\n"), complaint
+    assert (program.returncode, output) == (0, "done\n")

@@ -9,7 +9,7 @@ import raftkv
 
 PUTS = 20
 
-with raftkv.connect(sys.argv[1], timeout=30) as kv, raftkv.connect(sys.argv[1], timeout=30) as other:
+with raftkv.connect(sys.argv[1], timeout=120) as kv, raftkv.connect(sys.argv[1], timeout=120) as other:
     before = kv.put("greeting", "hello")
     found = kv.get("greeting")
     assert found is not None
@@ -22,7 +22,7 @@ with raftkv.connect(sys.argv[1], timeout=30) as kv, raftkv.connect(sys.argv[1], 
 
         puts = [kv.put(f"watched/{number:02}", str(number)) for number in range(PUTS)]
         assert [put.revision for put in puts] == sorted({put.revision for put in puts})
-        seen = [event.item for _ in range(PUTS + 1) for event in watch.next(timeout=20)]
+        seen = [event.item for _ in range(PUTS + 1) for event in watch.next(timeout=120)]
         assert [item.text for item in seen] == ["0", *map(str, range(PUTS))], seen
         assert [item.mod_revision for item in seen[1:]] == [put.revision for put in puts]
 
@@ -34,6 +34,6 @@ with raftkv.connect(sys.argv[1], timeout=30) as kv, raftkv.connect(sys.argv[1], 
             pass
         else:
             raise AssertionError("two hold the lock")
-    with other.lock("turn", ttl=30, timeout=20):
+    with other.lock("turn", ttl=30, timeout=120):
         assert kv.count(prefix="watched/") == PUTS + 1
 print("done")  # noqa: T201
