@@ -1,0 +1,73 @@
+"""A pair with a tie-breaker in a directory, whose record both versions read and write."""
+
+from __future__ import annotations
+
+from raftkv.lab.cluster import LocalCluster
+from raftkv.version import CLUSTER_VERSION
+from tests.failover.test_tie_breaker import both_may_fail
+from tests.support import wait_for
+from tests.versions.clusters import (
+    assert_same_data,
+    connect,
+    identities,
+    make_leader,
+    restart_with,
+    start_with,
+    wait_for_cluster_version,
+)
+from tests.versions.conftest import StartCluster
+from tests.versions.releases import Version, since
+
+pytestmark = since("55c204a")
+
+
+def wait_until_redundant(pair: LocalCluster) -> None:
+    wait_for("pair that may lose either node", lambda: both_may_fail(pair))
+
+
+def fail_over(pair: LocalCluster, leader: str) -> None:
+    """Kill a node while it leads, and count this with a write that the other node commits alone."""
+    wait_until_redundant(pair)
+    make_leader(pair, leader)
+    wait_until_redundant(pair)
+    pair.kill(leader)
+    with connect(pair) as kv:
+        kv.increment("failovers")
+
+
+def test_either_node_of_a_pair_takes_over_during_and_after_a_rolling_upgrade(
+    released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    pair = start_cluster(released, nodes=2, tie_breaker="")
+    ids = identities(pair)
+
+    for upgraded in pair.names:
+        wait_until_redundant(pair)
+        restart_with(pair, today, upgraded)
+        for leader in pair.names:
+            fail_over(pair, leader)
+            pair.start([leader])
+
+    wait_for_cluster_version(pair.endpoints.values(), CLUSTER_VERSION)
+    with connect(pair) as kv:
+        assert kv.require("failovers").text == "4"
+    assert_same_data(pair)
+    assert identities(pair) == ids
+
+
+def test_the_survivor_of_a_released_pair_continues_alone_after_its_upgrade(
+    released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    pair = start_cluster(released, nodes=2, tie_breaker="")
+    ids = identities(pair)
+    fail_over(pair, "n1")
+    pair.kill("n2")
+
+    start_with(pair, today, "n2")
+
+    with connect(pair) as kv:
+        assert kv.increment("failovers") == 2
+    start_with(pair, today, "n1")
+    wait_until_redundant(pair)
+    assert_same_data(pair)
+    assert identities(pair) == ids
