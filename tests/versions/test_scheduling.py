@@ -1,0 +1,57 @@
+"""The current client completes the jobs and runs that a killed worker of a release has left behind."""
+
+from __future__ import annotations
+
+import raftkv
+from tests.support import wait_for
+from tests.versions.clusters import DEADLINE_S, connect, endpoints_of, kill_and_start_with
+from tests.versions.conftest import StartCluster
+from tests.versions.releases import Version, since, wait_until_ready
+
+pytestmark = since("55c204a")
+
+
+def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
+    released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    cluster = start_cluster(released, nodes=1)
+    with released.run("leave_jobs.py", endpoints_of(cluster)) as worker:
+        wait_until_ready(worker)
+    kill_and_start_with(cluster, today)
+
+    with connect(cluster) as kv:
+        queue = kv.queue("mails", ttl=int(DEADLINE_S))
+        ((failed_id, failed),) = queue.failed().items()
+        assert (failed.text, queue.count()) == ("failed", 3)
+        assert queue.retry(failed_id)
+        while queue.count():
+            job = queue.get(timeout=DEADLINE_S)
+            job.done(kv.op.put(f"sent/{job.text}", str(job.attempt)))
+
+        sent = list(kv.range(prefix="sent/"))
+        attempts = {item.name.removeprefix("sent/"): int(item.text) for item in sent}
+        assert attempts == {"done": 1, "waiting": 1, "claimed": 2, "postponed": 2, "failed": 1}
+        assert {item.version for item in sent} == {1}
+        assert kv.count(prefix="mails/") == 0
+
+
+def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_every_period_once(
+    released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    cluster = start_cluster(released, nodes=1)
+    with released.run("leave_a_run.py", endpoints_of(cluster)) as worker:
+        wait_until_ready(worker)
+    kill_and_start_with(cluster, today)
+
+    def tick(run: raftkv.Run) -> None:
+        run.done(kv.op.put(f"runs/{run.at.timestamp():.0f}", str(run.attempt)))
+
+    with connect(cluster) as kv:
+        with kv.every(1, tick, name="ticks", missed="all"):
+            wait_for("six runs", lambda: kv.count(prefix="runs/") >= 6)
+        runs = list(kv.range(prefix="runs/"))
+
+    periods = [int(run.name.removeprefix("runs/")) for run in runs]
+    assert periods == list(range(periods[0], periods[0] + len(runs)))
+    assert {run.version for run in runs} == {1}
+    assert int(runs[2].text) > 1, "the interrupted run is repeated"
