@@ -103,6 +103,22 @@ def test_finding_the_first_key_skips_many_deleted_ones_cheaply(store: Store) -> 
     assert rpc.RangeResponse.FromString(read_range(store, first)).kvs[0].key == b"k4900"
 
 
+def test_a_new_key_after_many_deleted_ones_is_found_cheaply(store: Store) -> None:
+    """Jobs are added to an empty queue one at a time."""
+    first = rpc.RangeRequest(key=b"k", range_end=b"l", limit=1)
+    for number in range(5000):
+        commands.put(store, rpc.PutRequest(key=b"k%04d" % number), wanted=False)
+    commands.delete_range(store, rpc.DeleteRangeRequest(key=b"k", range_end=b"l"), wanted=False)
+    read_range(store, first)
+
+    for number in range(5000, 5020):
+        key = b"k%04d" % number
+        commands.put(store, rpc.PutRequest(key=key), wanted=False)
+        assert looked_at(store, first) <= 20
+        assert [one.key for one in rpc.RangeResponse.FromString(read_range(store, first)).kvs] == [key]
+        commands.delete_range(store, rpc.DeleteRangeRequest(key=key), wanted=False)
+
+
 def test_a_repeated_range_is_cached_until_one_of_its_keys_changes(store: Store) -> None:
     request = rpc.RangeRequest(key=b"k", range_end=b"l")
     for number in range(100):
