@@ -165,9 +165,8 @@ def _check_only_ours(path: Path) -> None:
     """Raises ConfigError if other users have access to the directory, and it contains files that do not belong to the
     member. Other users might need the files that do not belong to the member.
     """
-    foreign = sorted(
-        one.name for one in path.iterdir() if one.name not in _OURS | _IGNORED and not one.name.startswith("member.")
-    )
+    names = {one.name for one in path.iterdir()} - _OURS - _IGNORED
+    foreign = sorted(name for name in names if not name.startswith(("member.", ".node.restoring")))
     if foreign:
         raise ConfigError(
             f"{path} has other files ({foreign[0]}) and is open to other users; allowed: a directory for the member alone, "
