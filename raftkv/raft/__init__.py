@@ -88,6 +88,7 @@ from __future__ import annotations
 from raftkv.raft.config import RaftConfig
 from raftkv.raft.errors import (
     LearnerNotReady,
+    LogConflictError,
     LogLostError,
     MembershipChangeRefused,
     NotLeader,
@@ -144,6 +145,7 @@ __all__ = [
     "HeartbeatResponse",
     "InstallSnapshot",
     "LearnerNotReady",
+    "LogConflictError",
     "LogLostError",
     "Membership",
     "MembershipChange",

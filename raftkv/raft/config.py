@@ -18,6 +18,10 @@ class RaftConfig:
     """
 
     node_id: NodeId
+    term_mark: bytes = b""
+    """Data of the NOOP with which this node begins each term that it leads. A random value for each process
+    distinguishes two logs in which the same term had different leaders (`raftkv.lineage`).
+    """
     election_timeout_ticks: int = 30
     """A follower campaigns after this many ticks without a message from a leader, plus an offset that differs between
     nodes.

@@ -1,5 +1,5 @@
-"""Exceptions that the Raft core raises. Except for LogLostError, after which the node must stop, these exceptions leave
-the Raft core unchanged. `raftkv.node` translates the exceptions of the Raft core into errors for clients.
+"""Exceptions that the Raft core raises. The node must stop after LogLostError and LogConflictError. All other exceptions
+leave the Raft core unchanged. `raftkv.node` translates the exceptions of the Raft core into errors for clients.
 """
 
 from __future__ import annotations
@@ -45,4 +45,12 @@ class LogLostError(RaftError):
 
     The node must stop. The node must neither vote nor acknowledge entries, because it has lost entries that it had
     acknowledged.
+    """
+
+
+class LogConflictError(RaftError):
+    """A leader contradicts a committed entry of this node, or a term has two leaders. Raft rules out both, unless
+    members have lost data, for example because their disks were restored from older copies.
+
+    The node must stop and keep its log, which might be the only copy of acknowledged writes.
     """

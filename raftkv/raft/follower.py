@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.raft.errors import LogLostError, ProposalDropped
+from raftkv.raft.errors import LogConflictError, LogLostError, ProposalDropped
 from raftkv.raft.messages import (
     AppendRequest,
     AppendResponse,
@@ -121,11 +121,14 @@ class Follower:
         log, entries = state.log, message.entries
         match_index = message.prev_index + len(entries)
         if message.prev_index < log.commit_index:
-            # Skip the entries that this node knows to be committed. Committed entries always match the leader's log,
-            # but this node might have removed them already.
-            entries = entries[log.commit_index - message.prev_index :]
+            # Skip the entries that this node knows to be committed, because it might have removed them already.
+            skipped = entries[: log.commit_index - message.prev_index]
+            term = skipped[-1].term if skipped else message.prev_term
+            _check_committed(state, message.prev_index + len(skipped), term)
+            entries = entries[len(skipped) :]
             match_index = max(match_index, log.commit_index)
         elif log.term_at(message.prev_index) != message.prev_term:
+            _check_committed(state, message.prev_index, message.prev_term)
             self._refuse_append(state, message)
             return
         state.append_from_leader(entries)
@@ -157,7 +160,7 @@ class Follower:
         state.record_leader_contact()
         if message.commit_index > state.log.last_index:
             raise LogLostError(
-                f"leader {message.sender} knows that this node had entry {message.commit_index}; "
+                f"leader {message.sender:x} knows that this node had entry {message.commit_index}; "
                 f"its log ends at {state.log.last_index}"
             )
         state.log.commit_to(message.commit_index)
@@ -177,6 +180,7 @@ class Follower:
     def _on_snapshot(self, state: State, message: InstallSnapshot) -> None:
         state.record_leader_contact()
         snapshot, log = message.snapshot, state.log
+        _check_committed(state, snapshot.index, snapshot.term)
         if snapshot.index > log.commit_index:
             if log.term_at(snapshot.index) == snapshot.term:
                 # The log already contains all entries that the snapshot covers, so it is not replaced, and its later
@@ -203,3 +207,16 @@ class Follower:
                 return
             del self._reads[context]
             state.outbox.read_states += (ReadState(context, None),)
+
+
+def _check_committed(state: State, index: int, term: int) -> None:
+    """Raise LogConflictError if a log with the entry `index@term` cannot contain this node's committed entries. A
+    leader has all committed entries (Raft paper §5.4.3), unless its voters had lost data.
+    """
+    log = state.log
+    own_index = min(index, log.commit_index)
+    own_term = log.term_at(own_index)
+    if own_term is not None and (term != own_term if index == own_index else term < own_term):
+        raise LogConflictError(
+            f"leader {state.leader:x} has the entry {index}@{term}, and this node has committed {own_index}@{own_term}"
+        )

@@ -51,7 +51,7 @@ class Leader:
     Invariant: the first entry that a leader appends is a NOOP of its own term, because entries of earlier terms can
     only be committed together with an entry of the current term (Raft paper §5.4.2, §8). If the tie-breaker decided the
     election, the leader's first entry is not a NOOP, but a new membership. In this new membership, the other half of
-    the voters become learners.
+    the voters become learners. A NOOP then follows only to carry `RaftConfig.term_mark`.
     """
 
     name = RoleName.LEADER
@@ -84,8 +84,11 @@ class Leader:
         if half:
             lost = state.membership.voters - half
             self._append_membership(state, Membership(half, learners=state.membership.learners | lost), b"")
-        else:
-            self._append(state, [Proposal(b"", EntryKind.NOOP)])
+        if state.config.term_mark or not half:
+            self.mark_term(state)
+
+    def mark_term(self, state: State) -> None:
+        self._append(state, [Proposal(state.config.term_mark, EntryKind.NOOP)])
 
     def tick(self, state: State, ticks: int) -> Transition | None:
         self._ticks += ticks

@@ -111,6 +111,7 @@ class Raft:
 
         Raises:
             LogLostError: this node has acknowledged entries that are now missing on its disk. The node must stop.
+            LogConflictError: the message contradicts what this node has committed. The node must stop.
         """
         state = self._state
         assert message.receiver == state.node_id, f"{message} at node {state.node_id}"
@@ -132,6 +133,11 @@ class Raft:
             return
         assert all(proposal.kind is not EntryKind.MEMBERSHIP for proposal in proposals), "see propose_membership"
         self._roles.role.propose(self._state, proposals)
+
+    def mark_term(self) -> None:
+        """As the leader, append another NOOP with `RaftConfig.term_mark`. Does nothing on other nodes."""
+        if isinstance(self._roles.role, Leader):
+            self._roles.role.mark_term(self._state)
 
     def propose_membership(self, change: MembershipChange, data: bytes) -> None:
         """Propose a new membership. The new membership takes effect when its entry is appended, and is rolled back if
@@ -180,6 +186,14 @@ class Raft:
         """Start a pre-vote now. Does nothing if this node is the leader, is already a candidate, or has no vote."""
         if self._state.may_campaign and isinstance(self._roles.role, Follower | PreCandidate):
             self._roles.change_role(ToPreCandidate())
+
+    def require_log(self, term: int, index: int) -> None:
+        """Do not campaign until the log is at least as up-to-date as one that ends with the entry `index@term`.
+
+        Pass an entry that another node has committed. Without this entry, the node could win only with the votes of
+        members that have lost data, and acknowledged writes would then be lost.
+        """
+        self._state.required_log = (term, index)
 
     def leader_gone(self) -> None:
         """Report evidence that the leader's process is dead, such as a refused connection. After a report that the
@@ -340,6 +354,10 @@ class Raft:
         return self._state.log.last_index
 
     @property
+    def last_term(self) -> int:
+        return self._state.log.last_term
+
+    @property
     def first_index(self) -> int:
         return self._state.log.first_index
 
@@ -347,6 +365,16 @@ class Raft:
         """Return all log entries from index `first` on. `first` must not be lower than `first_index`."""
         log = self._state.log
         return log.slice(first, log.last_index, UNLIMITED_BYTES)
+
+    def term_starts(self, after: int) -> list[Entry]:
+        """Return the first entry of each term among the entries after the index `after`, in the order of the log."""
+        log = self._state.log
+        after, end = max(after, log.base_index), log.last_index
+        starts: list[Entry] = []
+        while end > after:
+            end = max(after, log.last_index_of_term_at_most(end, log.entry(end).term - 1))
+            starts.append(log.entry(end + 1))
+        return starts[::-1]
 
     @property
     def successors(self) -> Sequence[NodeId]:

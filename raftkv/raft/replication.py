@@ -124,11 +124,11 @@ class Replication:
     def on_append_response(self, state: State, message: AppendResponse) -> bool:
         """Process a response. Returns True if the follower's match index advanced."""
         progress = self._progress.get(message.sender)
-        if progress is None:
+        # A follower that acknowledges more than this leader's log has entries of another history, and does not count.
+        if progress is None or message.match_index > state.log.last_index:
             return False
         self._heard(progress)
         if message.accepted:
-            assert message.match_index <= state.log.last_index, f"{message} beyond last {state.log.last_index}"
             advanced = progress.accepted(message.match_index, state.log.first_index)
             if advanced:
                 progress.match_advanced_tick = self._ticks

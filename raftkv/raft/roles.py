@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from raftkv.raft.candidate import Candidate, PreCandidate
+from raftkv.raft.errors import LogConflictError
 from raftkv.raft.follower import Follower
 from raftkv.raft.leader import Leader
 from raftkv.raft.messages import (
@@ -49,7 +50,7 @@ class Roles:
         node's term.
 
         Raises:
-            LogLostError: this node's disk has lost acknowledged entries. The node must stop.
+            LogLostError, LogConflictError: see `Raft.step`.
         """
         state = self.state
         has_other_leader = isinstance(message, PreVoteResponse) and message.has_leader
@@ -105,7 +106,8 @@ class Roles:
                 self.change_role(self.role.step(state, message))
             case AppendRequest() | HeartbeatRequest() | InstallSnapshot():
                 if state.leader != message.sender:
-                    assert state.leader == NO_NODE, f"{state.leader} and {message.sender} lead term {state.term}"
+                    if state.leader != NO_NODE:
+                        raise LogConflictError(f"{state.leader:x} and {message.sender:x} both lead term {state.term}")
                     cause = Loss.LEADER_FOUND
                     self.change_role(ToFollower(message.term, message.sender, cause=cause, by=message.sender))
                 self.change_role(self.role.step(state, message))
@@ -142,6 +144,9 @@ class Roles:
                     state.trace(SteppedDown(self.role.name.value, state.term, cause, by, term))
                 self._become_follower(term, leader)
                 return None
+            case _ if (state.log.last_term, state.log.last_index) < state.required_log:
+                state.election_elapsed_ticks = 0
+                return ToFollower(state.term)
             case ToPreCandidate():
                 assert state.may_campaign, f"{state.node_id} campaigns and is no voter"
                 self._note_campaign(state.term + 1, self._cause_of_pre_votes())

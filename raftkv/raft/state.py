@@ -104,6 +104,8 @@ class State:
     """
     tie_breaker: TieBreakerRecord | None = None
     """Last known content of the tie-breaker's record; None if there is no tie-breaker or it cannot be reached."""
+    required_log: tuple[int, int] = (0, 0)
+    """Term and index that the log must reach before this node campaigns. See `Raft.require_log`."""
     _last_leader: tuple[int, NodeId] = (0, NO_NODE)
     """Term and ID of the last leader that sent a message."""
     _silent_ticks: int = 0

@@ -23,8 +23,8 @@ class EntryKind(IntEnum):
     """
 
     NOOP = 0
-    """An empty entry that the leader appends at the beginning of its term (Raft paper §8). Committing the NOOP also
-    commits the entries of earlier terms.
+    """An entry without commands that the leader appends at the beginning of its term (Raft paper §8). Committing the
+    NOOP also commits the entries of earlier terms. `data` is the leader's `RaftConfig.term_mark`.
     """
     COMMANDS = 1
     """`data` is a batch of commands for the state machine. The Raft core passes the commands on without reading
