@@ -400,6 +400,16 @@ class ServerConfig:
 
     @property
     def cluster_id(self) -> int:
+        """The ID of the cluster that this node creates. A wildcard address is the same on all hosts, so a member that
+        creates its cluster alone with such an address adds its name and the address of its host.
+        """
+        if len(self.members_by_name) == 1 and self.peer_urls != self._peer_urls:
+            return cluster_id([member_id(self.peer_urls, f"{self.initial_cluster_token} {self.name}")])
+        return self.cluster_id_of_urls
+
+    @property
+    def cluster_id_of_urls(self) -> int:
+        """The ID that follows from the peer URLs and the token alone. Earlier releases use it with wildcards, too."""
         return cluster_id([member_id(urls, self.initial_cluster_token) for urls in self.members_by_name.values()])
 
     def initial_members(self) -> list[rpc_pb2.Member]:

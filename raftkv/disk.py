@@ -46,6 +46,24 @@ class disk_errors:  # noqa: N801 - used like a function
             raise cls(f"{self._what}: {error.strerror or error}") from error
 
 
+class PinnedDirectory:
+    """Detects that a path leads to another directory than at first, as after a volume was mounted over it."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        with disk_errors(path):
+            self._first = os.stat(path)
+
+    def check(self) -> None:
+        """Raises StorageError if the directory was replaced. Call this method before a file is changed by its path."""
+        with disk_errors(self._path):
+            is_same = os.path.samestat(self._first, os.stat(self._path))
+        if not is_same:
+            raise StorageError(
+                f"{self._path} was replaced while the node ran, for example by a mounted volume; start the node again"
+            )
+
+
 def sync_directory(path: Path) -> None:
     """Sync a directory, so that the names of new and renamed files in it survive a crash."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -24,12 +24,14 @@
     ├── StorageError              a failure of this node's disk or data directory
     │   ├── DataDirError          in use, of another node or cluster, unreadable, or of a newer format
     │   │   └── DataLostError     data that this member had is missing, or an older copy took its place
+    │   │       └── DivergedError the data belongs to another history than that of the other members
     │   ├── CorruptionError       stored data is damaged
     │   └── DiskFullError
     ├── ListenError               cannot listen on an address
     ├── MemberStartError          the cluster member of an application did not start (`raftkv.member`)
     ├── MemberRemovedError        this node was removed from its cluster
     └── PeerError                 a peer has another cluster, ID or protocol version
+        ├── PeerDiverged          a peer has another history
         └── PeerDataError         a peer has lost its data, or has an older copy
             └── PeerTooOld        a peer's program does not support the cluster version
 
@@ -214,11 +216,17 @@ class DataLostError(DataDirError):
 
     Attributes:
         peer_urls: peer URLs of the other members, if a peer has sent them.
+        is_final: whether the error must be recorded, because the next start might not meet the member that shows it.
     """
 
-    def __init__(self, message: str, *, peer_urls: Collection[str] = ()) -> None:
+    def __init__(self, message: str, *, peer_urls: Collection[str] = (), is_final: bool = False) -> None:
         super().__init__(message)
         self.peer_urls = peer_urls
+        self.is_final = is_final
+
+
+class DivergedError(DataLostError):
+    """This member and other members have different histories. Its data might be the only copy of some writes."""
 
 
 class CorruptionError(StorageError):
@@ -245,6 +253,10 @@ class MemberRemovedError(RaftkvError):
 
 class PeerError(RaftkvError):
     """A peer belongs to another cluster, or has an unexpected member ID or protocol version."""
+
+
+class PeerDiverged(PeerError):
+    """A peer has another history than this member, so the two must not exchange entries or snapshots."""
 
 
 class PeerDataError(PeerError):

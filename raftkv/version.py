@@ -27,7 +27,9 @@ SELF_REPAIR: Final = 6
 """From this cluster version on, a cluster supports stored settings, several learners, spares that replace voters, and a
 tie-breaker.
 """
-CLUSTER_VERSION: Final = 6
+ONE_HISTORY: Final = 7
+"""From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
+CLUSTER_VERSION: Final = 7
 """The highest *cluster version* that this version of raftkv supports. The cluster version is a number in the replicated
 log. The cluster version only rises, and only when every member supports the next one (`server/background/versions.py`).
 The meaning of log entries, records and fields depends only on the cluster version, and never on the version of raftkv

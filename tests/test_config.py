@@ -51,6 +51,16 @@ def test_member_and_cluster_ids_do_not_change_between_versions() -> None:
     assert f"{cluster_id([1, 2, 3]):x}" == "70b9aefc37c00c85"
 
 
+def test_first_members_that_listen_on_all_addresses_create_different_clusters() -> None:
+    configs = [
+        ServerConfig(name=name, reachable_host=host, listen_peer_urls=("http://0.0.0.0:2380",))
+        for name in ("shop", "billing")
+        for host in ("10.0.0.1", "10.0.0.2")
+    ]
+
+    assert len({config.cluster_id for config in configs}) == 4
+
+
 def test_ids_do_not_depend_on_the_order_of_members_and_urls() -> None:
     turned = dict(reversed(THREE.items()))
 

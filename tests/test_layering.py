@@ -19,7 +19,7 @@ ROWS: dict[int, set[str]] = {
     6: {"node"},
     5: {"transport"},
     4: {"net.blocking_channel", "net.listeners", "storage", "state.machine"},
-    3: {"wire", "config", "state.watch", "diagnosis.doctor", "net.grpc_status"},
+    3: {"wire", "lineage", "config", "state.watch", "diagnosis.doctor", "net.grpc_status"},
     2: {
         "raft",
         "state.mvcc",

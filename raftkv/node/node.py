@@ -23,7 +23,17 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from raftkv.errors import REMOVED, STOPPED, MemberRemovedError, Outcome, RaftkvError, RequestError, Unavailable
+from raftkv.errors import (
+    REMOVED,
+    STOPPED,
+    DataLostError,
+    DivergedError,
+    MemberRemovedError,
+    Outcome,
+    RaftkvError,
+    RequestError,
+    Unavailable,
+)
 from raftkv.node.commit_notifier import CommitNotifier
 from raftkv.node.compaction import LogRetention
 from raftkv.node.config import NodeConfig
@@ -56,7 +66,7 @@ from raftkv.node.ticker import Elapsed, Ticker
 from raftkv.node.tie_breaker import TieBreaker, TieBreakerPort
 from raftkv.node.watchdogs import HealthMonitor
 from raftkv.pb import rpc_pb2
-from raftkv.raft import MembershipChange, Raft, Ready, RoleName
+from raftkv.raft import LogConflictError, LogLostError, MembershipChange, Raft, Ready, RoleName
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.ready import SoftState
 from raftkv.raft.types import NO_NODE, NodeId, SnapshotMeta
@@ -143,6 +153,9 @@ class Node:
         self._durable_index = 0
         """Index of the last entry whose effect is known to be on the state machine's disk."""
         self._has_stopped = False
+        self._last_term = raft.last_term
+        self.on_new_term: Callable[[], None] = lambda: None
+        """Called when the log ends in another term, before any message that depends on this term is sent."""
 
     def start(self, *, log_writer: LogPort, transport: TransportPort, applier: ApplierPort, snapshot_dir: Path) -> None:
         """Start ticking. Snapshots for other nodes are created in `snapshot_dir`."""
@@ -160,9 +173,7 @@ class Node:
         self.flight.started()
         self._ticker.start()
         self.tie_breaker.look()
-        if self._is_alone:
-            self._raft.campaign()  # The only voter need not wait for an election timeout.
-        self.inbox.wake()
+        self.campaign_if_alone()
 
     # Interface for the server -----------------------------------------------------------------------------------------
 
@@ -310,6 +321,21 @@ class Node:
         self.inbox.wake()
         return index
 
+    def require_log(self, term: int, index: int) -> None:
+        """See `Raft.require_log`."""
+        self._raft.require_log(term, index)
+
+    def campaign_if_alone(self) -> None:
+        """The only voter need not wait for an election timeout."""
+        if self._is_alone:
+            self._raft.campaign()
+        self.inbox.wake()
+
+    def mark_term(self) -> None:
+        """As the leader, append the mark of this term again, for members that have applied it with an earlier release."""
+        self._raft.mark_term()
+        self.inbox.wake()
+
     def transfer_leadership(self, target: NodeId = NO_NODE) -> None:
         """Try to transfer leadership to `target`. If there is no target, choose the follower whose log is the most
         up-to-date.
@@ -390,6 +416,10 @@ class Node:
                 self._requests.propose_queued()
             if not self._ticker.is_due_soon:
                 self._ticker.plan(self._spare_ticks())
+        except LogLostError as error:
+            self._fail(DataLostError(f"this member has an older copy of its data: {error}", is_final=True))
+        except LogConflictError as error:
+            self._fail(DivergedError(f"this member and the leader have different histories: {error}"))
         except BaseException as error:
             self._fail(error)
 
@@ -455,6 +485,9 @@ class Node:
         self.flight.record_trace(ready.trace)
         if ready.trace:
             self.tie_breaker.explain(ready.trace)
+        if ready.save is not None and ready.save.mark.last_term != self._last_term:
+            self._last_term = ready.save.mark.last_term
+            self.on_new_term()
         if ready.messages:
             self._commit_notifier.send(ready.messages)
         if ready.install is not None:

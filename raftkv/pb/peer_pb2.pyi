@@ -16,14 +16,40 @@ class TieBreakerTrial(_message.Message):
     def __init__(self, trouble: _Optional[str] = ...) -> None: ...
 
 class Roster(_message.Message):
-    __slots__ = ("cluster_id", "index", "table")
+    __slots__ = ("cluster_id", "index", "table", "claim")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     index: int
     table: _store_pb2.MemberTable
-    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ...) -> None: ...
+    claim: Claim
+    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ...) -> None: ...
+
+class Claim(_message.Message):
+    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters")
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    WRITE_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WRITE_INDEX_MAX_FIELD_NUMBER: _ClassVar[int]
+    IS_LEADER_FIELD_NUMBER: _ClassVar[int]
+    IS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    VOTERS_FIELD_NUMBER: _ClassVar[int]
+    lineage: _containers.RepeatedScalarFieldContainer[int]
+    term: int
+    last_index: int
+    commit_index: int
+    commit_checksum: int
+    write_index: int
+    write_index_max: int
+    is_leader: bool
+    is_serving: bool
+    voters: int
+    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ...) -> None: ...
 
 class ChangeMembersRequest(_message.Message):
     __slots__ = ("cluster_id", "change")
@@ -42,21 +68,25 @@ class ChangeMembersResponse(_message.Message):
     def __init__(self, done: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., failure: _Optional[_Union[_store_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("hello", "messages", "data_refused", "removed", "too_old")
+    __slots__ = ("hello", "messages", "data_refused", "removed", "too_old", "claim", "diverged")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     DATA_REFUSED_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     TOO_OLD_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
+    DIVERGED_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     messages: _containers.RepeatedCompositeFieldContainer[Message]
     data_refused: str
     removed: bool
     too_old: bool
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ...) -> None: ...
+    claim: Claim
+    diverged: str
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone")
+    __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
@@ -69,6 +99,9 @@ class Hello(_message.Message):
     CLUSTER_VERSION_HIGHEST_FIELD_NUMBER: _ClassVar[int]
     JSON_URLS_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_RUN_IDS_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
+    RECEIVER_DATA_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     cluster_id: int
     sender: int
@@ -81,7 +114,20 @@ class Hello(_message.Message):
     cluster_version_highest: int
     json_urls: _containers.RepeatedScalarFieldContainer[str]
     zone: str
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., sender: _Optional[int] = ..., receiver: _Optional[int] = ..., data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ..., protocol_lowest: _Optional[int] = ..., protocol_highest: _Optional[int] = ..., cluster_version_highest: _Optional[int] = ..., json_urls: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ...) -> None: ...
+    earlier_run_ids: _containers.RepeatedScalarFieldContainer[int]
+    claim: Claim
+    receiver_data: DataMark
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., sender: _Optional[int] = ..., receiver: _Optional[int] = ..., data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ..., protocol_lowest: _Optional[int] = ..., protocol_highest: _Optional[int] = ..., cluster_version_highest: _Optional[int] = ..., json_urls: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., earlier_run_ids: _Optional[_Iterable[int]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., receiver_data: _Optional[_Union[DataMark, _Mapping]] = ...) -> None: ...
+
+class DataMark(_message.Message):
+    __slots__ = ("data_id", "incarnation", "run_id")
+    DATA_ID_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    RUN_ID_FIELD_NUMBER: _ClassVar[int]
+    data_id: int
+    incarnation: int
+    run_id: int
+    def __init__(self, data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ...) -> None: ...
 
 class Entry(_message.Message):
     __slots__ = ("index", "term", "kind", "data", "membership")

@@ -290,8 +290,10 @@ class CommandColumns(_message.Message):
     def __init__(self, commands: _Optional[_Union[CommandColumns.Commands, _Mapping]] = ...) -> None: ...
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("salt",)
+    SALT_FIELD_NUMBER: _ClassVar[int]
+    salt: int
+    def __init__(self, salt: _Optional[int] = ...) -> None: ...
 
 class OpenSessionResponse(_message.Message):
     __slots__ = ("header", "session", "ttl_ms")

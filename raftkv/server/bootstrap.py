@@ -106,7 +106,14 @@ async def ask_for_cluster(config: ServerConfig, tls: ClientContext | None) -> pe
     """
     answers = await ask_members(peer_addresses(config), tls)
     rosters = [one for one in answers if isinstance(one, peer_pb2.Roster) and is_own_cluster(config, one)]
-    return max(rosters, key=lambda one: one.index, default=None)
+    return max(rosters, key=freshness, default=None)
+
+
+def freshness(roster: peer_pb2.Roster) -> tuple[bool, int]:
+    """Sort key for member tables. The indexes of different histories cannot be compared, so a cluster that serves
+    comes first.
+    """
+    return roster.claim.is_serving, roster.index
 
 
 def is_own_cluster(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
@@ -188,7 +195,8 @@ def warn_of_other_members(config: ServerConfig, identity: Identity, table: Membe
 def _has_same_ids(config: ServerConfig, identity: Identity) -> bool:
     """Return whether the flags `--initial-*` are the same as at the first start, apart from this member's name."""
     is_renamed = config.name not in config.members_by_name
-    return config.cluster_id == identity.cluster_id and (is_renamed or config.member_id == identity.member_id)
+    is_same_cluster = identity.cluster_id in (config.cluster_id, config.cluster_id_of_urls)
+    return is_same_cluster and (is_renamed or config.member_id == identity.member_id)
 
 
 def _members_without_leader(data_dir: DataDir) -> int:
@@ -218,7 +226,7 @@ async def _ask_until_known(config: ServerConfig, tls: ClientContext | None) -> t
         answers = await ask_members(addresses, tls)
         rosters = [answer for answer in answers if isinstance(answer, peer_pb2.Roster)]
         if rosters:
-            roster = max(rosters, key=lambda roster: roster.index)
+            roster = max(rosters, key=freshness)
             member = _own_member(config, roster)
             if member is not None:
                 return roster, member

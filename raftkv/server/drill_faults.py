@@ -25,7 +25,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.pb.drill_pb2 import Fault
 from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
-from raftkv.storage.files import OS_FILES, FileSystem
+from raftkv.storage.files import FileSystem
 from raftkv.transport import PeerTransport
 from raftkv.transport.events import Received, TransportEvent
 
@@ -73,11 +73,11 @@ class DrillFaults:
                 self._changed.wait(self.remaining_s)
 
 
-def log_files(faults: DrillFaults | None) -> FileSystem:
+def log_files(faults: DrillFaults | None, files: FileSystem) -> FileSystem:
     """Return the functions with which the log accesses its files. If drills are enabled, these file functions can
     simulate a broken disk.
     """
-    return OS_FILES if faults is None else DrillFiles(OS_FILES, faults)
+    return files if faults is None else DrillFiles(files, faults)
 
 
 def to_peers(faults: DrillFaults | None, transport: TransportPort) -> TransportPort:

@@ -4,13 +4,16 @@ The remaining member begins a new term, as if a quorum had elected it. In the ne
 entries to its log that remove all other members. All older entries in the log of the remaining member count as
 committed. The remaining member starts as usual after these changes, and new members can join. A cluster keeps its ID,
 its sessions and its leases when it continues with one member. If a removed member starts again, the remaining member
-tells it about the removal, and the removed member stops.
+tells it about the removal, and the removed member stops. The new term has a mark of its own (`raftkv.lineage`), and is
+higher than the term in the tie-breaker's record, so that a member that has continued alone stops when it reads the
+record.
 
 Source: etcd, `createConfChangeEnts` in server/etcdserver/raft.go.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import random
 from collections.abc import Sequence
@@ -19,7 +22,8 @@ from functools import reduce
 
 from raftkv.config import ServerConfig
 from raftkv.disk import disk_errors, sync_directory
-from raftkv.errors import ConfigError, PeerError
+from raftkv.errors import ConfigError, PeerError, Unavailable
+from raftkv.lineage import mark_data
 from raftkv.net.addresses import address_of
 from raftkv.node import recover_raft, unapplied_entries
 from raftkv.pb import rpc_pb2, store_pb2
@@ -28,15 +32,19 @@ from raftkv.raft.ready import Save
 from raftkv.raft.types import Entry, EntryKind, HardState, Membership, NodeId, SavedMark
 from raftkv.server.bootstrap import ask_members, dial_address_of
 from raftkv.server.membership import dial_overrides
+from raftkv.server.tie_breakers import Credentials, open_record
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.members import after_change
 from raftkv.storage import DataDir, Wal
+from raftkv.storage.refusal import end_refusal
 from raftkv.transport.dialing import ClientContext
 
 DONE_FILE = "force-new-cluster.done"
 """This file shows that `--force-new-cluster` was carried out, so that a restart does not repeat it. A second run of
 `--force-new-cluster` would remove new members that have not started yet.
 """
+
+READ_S = 5.0
 
 log = logging.getLogger("raftkv.server")
 
@@ -65,13 +73,36 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         table = _table_after(machine.table, unapplied_entries(machine, found.base, found.entries) or ())
         others = [one for one in table.members if member != one.ID]
         await _check_gone(others, config, tls)
-        membership = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random()).membership
-        if membership != Membership(voters=frozenset({member})):
-            _append(wal, member, _changes(table, member))
+        raft = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random())
+        record_term = await _term_of_record(table, config, data_dir.identity.cluster_id)
+        if record_term > raft.last_term:
+            log.warning(
+                "--force-new-cluster: another member has taken over in term %d; its writes since then are missing here",
+                record_term,
+            )
+        _append(wal, member, _changes(table, member), max(raft.term, record_term) + 1, data_dir.mark.run_id)
+        if others:
             log.warning("--force-new-cluster: removed %s", ", ".join(map(_name_of, others)))
+    end_refusal(data_dir.path)
     with disk_errors(f"cannot create {done}"):
         done.touch()
         sync_directory(data_dir.path)
+
+
+async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: int) -> int:
+    """Return the term in the tie-breaker's record; 0 if the cluster has no record, or if it cannot be read."""
+    named = table.tie_breaker
+    if named is None or not named.address:
+        return 0
+    record = open_record(named.address, cluster_id=cluster_id, record_id=named.id, credentials=Credentials.of(config))
+    try:
+        async with asyncio.timeout(READ_S):
+            return (await record.read()).term
+    except (Unavailable, TimeoutError) as error:
+        log.warning("--force-new-cluster: the tie-breaker record cannot be read: %s", str(error) or "no answer in time")
+        return 0
+    finally:
+        await record.close()
 
 
 def _table_after(table: MemberTable, entries: Sequence[Entry]) -> MemberTable:
@@ -112,14 +143,12 @@ def _changes(table: MemberTable, member: NodeId) -> list[bytes]:
     return [change.SerializeToString() for change in changes] or [b""]
 
 
-def _append(wal: Wal, member: NodeId, changes: list[bytes]) -> None:
-    """Append membership entries to the log in a new term, in which this member has voted for itself."""
-    term = max(wal.hard_state.term, wal.last_term) + 1
+def _append(wal: Wal, member: NodeId, changes: list[bytes], term: int, mark: int) -> None:
+    """Append a marked NOOP and the membership entries in a new term, in which this member has voted for itself."""
     alone = Membership(voters=frozenset({member}))
-    entries = tuple(
-        Entry(index, term, EntryKind.MEMBERSHIP, change, alone)
-        for index, change in enumerate(changes, wal.last_index + 1)
-    )
+    first = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(mark))
+    changed = enumerate(changes, first.index + 1)
+    entries = (first, *(Entry(index, term, EntryKind.MEMBERSHIP, change, alone) for index, change in changed))
     hard_state = HardState(term, member, entries[-1].index)
     wal.append([Save(SavedMark(0, entries[-1].index, term, hard_state), entries, hard_state)])
     wal.sync()

@@ -8,20 +8,19 @@ from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.errors import DataDirError, DataLostError, MemberRemovedError, PeerError, StorageError
+from raftkv.errors import DataDirError, DataLostError, MemberRemovedError
 from raftkv.net.addresses import address_of
 from raftkv.node import Node
-from raftkv.node.events import Event, Failed
+from raftkv.node.events import Failed
 from raftkv.node.inbox import Inbox
 from raftkv.node.members import Members
 from raftkv.node.node import ADD_ANEW
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
 from raftkv.state.machine import MemberTable
-from raftkv.storage import DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls
 from raftkv.transport import PeerTransport
-from raftkv.transport.events import DataRefused, Missed, Received, Removed, TooOld, TransportEvent, TransportFailed
+from raftkv.transport.events import DataRefused, Received, Removed, TooOld, TransportEvent, TransportFailed
 
 
 def roster_of(node: Node) -> peer_pb2.Roster:
@@ -66,7 +65,7 @@ def removed_error(data_dir: Path, who_says: str) -> MemberRemovedError:
     return MemberRemovedError(f"{data_dir}: {who_says} that this member was removed from the cluster; {ADD_ANEW}")
 
 
-def reports_to(inbox: Inbox, data_dir: Path, *, is_new: Callable[[], bool]) -> Callable[[TransportEvent], None]:
+def reports_to(inbox: Inbox, data_dir: Path) -> Callable[[TransportEvent], None]:
     """Create the function that passes events of the transport to the node.
 
     The node stops if a peer reports that this member was removed, that its data was lost or replaced, or that its
@@ -78,16 +77,9 @@ def reports_to(inbox: Inbox, data_dir: Path, *, is_new: Callable[[], bool]) -> C
             case Received():  # The most frequent event comes first.
                 inbox.deliver(event)
             case DataRefused(why):
-                inbox.post(Failed(DataLostError(f"{data_dir}: {why}")))
+                inbox.post(Failed(DataLostError(f"{data_dir}: {why}", is_final=True)))
             case TooOld(why):
                 inbox.post(Failed(DataDirError(f"{data_dir}: {why}")))
-            case Missed(peer_urls):
-                # Everybody who can connect to the peer port can report that this member has lost its data, and such a
-                # report stops the node. A report of lost data is therefore accepted only soon after the cluster was
-                # created.
-                if is_new():
-                    why = f"{data_dir}: it has lost its data: this member has run before, in a cluster with others"
-                    inbox.post(Failed(DataLostError(why, peer_urls=peer_urls)))
             case Removed(source):
                 inbox.post(Failed(removed_error(data_dir, f"{source} says")))
             case TransportFailed(error):
@@ -96,31 +88,3 @@ def reports_to(inbox: Inbox, data_dir: Path, *, is_new: Callable[[], bool]) -> C
                 inbox.deliver(event)
 
     return report
-
-
-class RecordedIdentities:
-    """Checks that no peer has lost its data since the last connection, and records the ID of each peer's data. If the
-    IDs of the peers' data cannot be written to the disk, the node stops. `urls` returns the peer URLs of the other
-    members, which are recorded when a peer connects.
-    """
-
-    def __init__(self, records: PeerRecords, urls: Callable[[], PeerUrls], post: Callable[[Event], None]) -> None:
-        self._records = records
-        self._urls = urls
-        self._post = post
-
-    def record_identity(self, hello: peer_pb2.Hello) -> None:
-        """Record the ID of a peer's data. Raises PeerDataError if the peer has lost data."""
-        try:
-            self._records.record_identity(hello.sender, DataMark(hello.data_id, hello.incarnation, hello.run_id))
-            self._records.record_urls(self._urls())
-        except StorageError as error:
-            self._post(Failed(error))
-            raise PeerError("this node's disk has failed") from error
-
-    def forget(self, members: Collection[NodeId]) -> None:
-        """Delete the recorded data IDs of removed members."""
-        try:
-            self._records.forget(members)
-        except StorageError as error:
-            self._post(Failed(error))

@@ -3,7 +3,8 @@
     the start fails, or a peer refuses the data
         │
         ▼
-    ask the others for the member table ─────────► no quorum: nothing changes, and the node stops with the error
+    ask the others for their members and history ─► they lack a write of this member, or have no quorum:
+        │                                           nothing changes, and the node stops with the error
         │
         ▼
     one log entry removes the member, and adds a learner with a new ID at the same addresses
@@ -28,32 +29,39 @@ import logging
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
+from shlex import quote
 
 from raftkv.config import ServerConfig
+from raftkv.disk import PinnedDirectory
 from raftkv.errors import (
     CorruptionError,
     DataLostError,
+    DivergedError,
     MemberRemovedError,
     RaftkvError,
     RequestError,
     StorageError,
     Unavailable,
 )
-from raftkv.net.addresses import dial_address
+from raftkv.lineage import Claim, conflict, contains_writes
+from raftkv.net.addresses import address_of, are_urls, dial_address
 from raftkv.net.listeners.tls import open_peer_tls
 from raftkv.node.members import STILL_RUNS, Members
 from raftkv.node.node import Node
+from raftkv.node.watchdogs import free_bytes
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
-from raftkv.server.bootstrap import ask_members, dial_address_of, peer_addresses
+from raftkv.server.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
 from raftkv.server.membership import dial_overrides, peer_urls_of
-from raftkv.state.machine import MemberTable, StateMachine
+from raftkv.server.stored_data import StoredData, read_stored_data
+from raftkv.state.machine import MemberTable
 from raftkv.state.machine.alarms import Alarms
 from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
-from raftkv.storage import DataDir, Identity, PeerRecords
+from raftkv.storage import DataDir, PeerRecords
 from raftkv.storage.peer_records import PeerUrls
-from raftkv.storage.set_aside import set_aside
+from raftkv.storage.set_aside import list_set_aside, set_aside
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.discovery import forward_change
 
@@ -66,13 +74,24 @@ CHANGE_S = 5.0
 PROMOTE_AGAIN_S = 0.5
 LOOK_S = 1.0
 
+FREE_BYTES_MIN = 128 << 20
+"""Disk space for the log and the database of an empty member."""
+
 NO_ANSWER = "none of them answers"
 NO_LEADER = "they have no quorum"
-START_OTHERS = "start them first. If they are lost for good, use --force-new-cluster on a member with intact data"
+OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
+START_OTHERS = (
+    "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
+    "--force-new-cluster on the member with the latest data, which raftkv data status shows"
+)
 ADVICE = {
     NO_ANSWER: START_OTHERS,
     NO_LEADER: START_OTHERS,
     STILL_RUNS: "allowed: a --name and peer URLs that no other node uses",
+    OTHER_HISTORY: (
+        "if their volumes were not mounted, mount them and restart these members. To continue with their data, run "
+        "raftkv data set-aside --data-dir {data_dir}. To continue with this data, stop them and use --force-new-cluster here"
+    ),
 }
 
 log = logging.getLogger("raftkv.server")
@@ -94,18 +113,22 @@ async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
     peer_tls = open_peer_tls(config)
     tls = None if peer_tls is None else peer_tls.client_context
     with DataDir.locked(config.data_dir):
-        known = _stored_identity(config)
-        addresses = {*peer_addresses(config), *_stored_addresses(config)}
+        directory = PinnedDirectory(config.data_dir)
+        stored = read_stored_data(config.data_dir)
+        addresses = {*peer_addresses(config), *_addresses(config, _stored_urls(config, stored))}
         if isinstance(damage, DataLostError):
             addresses.update(map(dial_address, damage.peer_urls))
         if not addresses or config.force_new_cluster:
             raise damage
         if not config.auto_rebuild:
-            raise damage if isinstance(damage, MemberRemovedError) else _with_advice(damage, "--auto-rebuild is off")
+            is_removed = isinstance(damage, MemberRemovedError)
+            raise damage if is_removed else _with_advice(damage, "--auto-rebuild is off", config.data_dir)
         log.error("%s", damage)
-        member, roster = await _Replacement(config, known, sorted(addresses), tls).find(damage)
+        member, roster = await _Replacement(config, stored, addresses, tls).find(damage)
+        directory.check()
         kind = "damaged" if isinstance(damage, CorruptionError) else "outdated"
         kept = set_aside(config.data_dir, kind=kind, reason=str(damage))
+        _warn_of_full_disk(config.data_dir)
     log.warning(
         "returns as the new member %x, and copies the data from the others%s",
         member.ID,
@@ -131,10 +154,11 @@ class _Replacement:
     """Asks the leader to replace this member by a new member, unless that has already happened."""
 
     def __init__(
-        self, config: ServerConfig, known: Identity | None, addresses: list[str], tls: ClientContext | None
+        self, config: ServerConfig, stored: StoredData, addresses: set[str], tls: ClientContext | None
     ) -> None:
         self._config = config
-        self._known = known
+        self._known = stored.identity
+        self._claim = stored.claim
         self._addresses = addresses
         self._tls = tls
 
@@ -145,25 +169,57 @@ class _Replacement:
         now = asyncio.get_running_loop().time
         end = now() + QUORUM_WAIT_S
         while True:
-            answers = await ask_members(self._addresses, self._tls)
-            rosters = [one for one in answers if isinstance(one, peer_pb2.Roster) and self._is_ours(one)]
+            ours = await self._ask_for_rosters()
+            heirs = {address: one for address, one in ours.items() if self._continues(one, damage)}
             reason = NO_ANSWER
-            if rosters:
-                roster = max(rosters, key=lambda one: one.index)
+            if heirs:
+                roster = max(heirs.values(), key=freshness)
                 member = self._member_in(MemberTable.of(roster.table))
                 if member is None:
                     raise damage  # An operator has removed this member.
                 if self._is_new(member):
                     return member, roster
-                reason = await self._replace(member, roster.cluster_id)
+                reason = await self._replace(member, roster.cluster_id, heirs)
                 if not reason:
                     continue
-            if reason == STILL_RUNS or now() > end:
-                raise _with_advice(damage, reason)
+            elif isinstance(damage, MemberRemovedError) and any(
+                self._member_in(MemberTable.of(one.table)) is None for one in ours.values()
+            ):
+                raise damage
+            elif ours:
+                reason = OTHER_HISTORY if any(map(_serves, ours.values())) else NO_LEADER
+            has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
+            if reason == STILL_RUNS or (reason == OTHER_HISTORY and has_conflict) or now() > end:
+                raise _with_advice(damage, reason, self._config.data_dir)
             await asyncio.sleep(ASK_AGAIN_S)
 
+    async def _ask_for_rosters(self) -> dict[str, peer_pb2.Roster]:
+        """Return the member tables of this member's cluster, by the address of the sender. All members in these tables
+        are asked, too, because a member that has joined later might be the leader.
+        """
+        rosters: dict[str, peer_pb2.Roster] = {}
+        asked: set[str] = set()
+        while addresses := sorted(self._addresses - asked):
+            asked.update(addresses)
+            for address, one in zip(addresses, await ask_members(addresses, self._tls), strict=True):
+                if isinstance(one, peer_pb2.Roster) and self._is_ours(one):
+                    rosters[address] = one
+                    members = [member for member in one.table.members if are_urls(member.peerURLs)]
+                    self._addresses.update(_addresses(self._config, peer_urls_of(members, self._config.peer_urls)))
+        return rosters
+
     def _is_ours(self, roster: peer_pb2.Roster) -> bool:
-        return self._known is None or roster.cluster_id == self._known.cluster_id
+        if self._known is None or roster.cluster_id == self._known.cluster_id:
+            return bool(roster.cluster_id)
+        # This member has created a cluster without writes, and the ID of its former cluster does not follow from the flags.
+        return not self._claim.write_index_max and MemberTable.of(roster.table).has_had(self._known.member_id)
+
+    def _continues(self, roster: peer_pb2.Roster, damage: RaftkvError) -> bool:
+        """Whether the sender of `roster` has all writes of this member."""
+        other = Claim.of(roster.claim)
+        if not roster.HasField("claim"):  # An earlier release does not describe its log.
+            other = replace(other, commit_index=self._claim.commit_index)
+        return contains_writes(other, self._claim, needs_marks=isinstance(damage, DivergedError))
 
     def _member_in(self, table: MemberTable) -> rpc_pb2.Member | None:
         if self._known is not None:
@@ -175,12 +231,12 @@ class _Replacement:
         is_known = self._known is not None and member.ID == self._known.member_id
         return member.isLearner and not member.name and not is_known
 
-    async def _replace(self, member: rpc_pb2.Member, cluster_id: int) -> str:
-        """Ask all other members to replace this member. The request goes to all members, because only the leader can
-        replace a member, and a damaged member does not know the leader. Returns the reason if this member was not
-        replaced; otherwise an empty string.
+    async def _replace(self, member: rpc_pb2.Member, cluster_id: int, addresses: Collection[str]) -> str:
+        """Ask the members at these addresses to replace this member. The request goes to all of them, because only the
+        leader can replace a member, and a damaged member does not know the leader. Returns the reason if this member
+        was not replaced; otherwise an empty string.
         """
-        results = await asyncio.gather(*(self._ask(address, member, cluster_id) for address in self._addresses))
+        results = await asyncio.gather(*(self._ask(address, member, cluster_id) for address in addresses))
         if not all(results):
             return ""
         return next((reason for reason in results if reason != NO_LEADER), NO_LEADER)
@@ -195,35 +251,42 @@ class _Replacement:
         return ""
 
 
-def _with_advice(damage: RaftkvError, reason: str) -> RaftkvError:
+def _serves(roster: peer_pb2.Roster) -> bool:
+    return roster.claim.is_serving or not roster.HasField("claim")
+
+
+def _with_advice(damage: RaftkvError, reason: str, data_dir: Path) -> RaftkvError:
     """Return `damage` with a longer text, which tells why this member cannot copy the data from the others, and what to
     do.
     """
-    advice = ADVICE.get(reason, "remove the member and add it anew")
+    advice = ADVICE.get(reason, "remove the member and add it anew").format(data_dir=quote(str(data_dir)))
     return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {advice}")
 
 
-def _stored_identity(config: ServerConfig) -> Identity | None:
-    try:
-        return DataDir.identity_in(config.data_dir)
-    except DataLostError:
-        return None
+def _warn_of_full_disk(data_dir: Path) -> None:
+    kept = list_set_aside(data_dir)
+    if kept and free_bytes(data_dir) < kept[-1].bytes_on_disk + FREE_BYTES_MIN:
+        log.warning(
+            "the disk might have no room for the new copy of the data; if so, enlarge it, or move %s elsewhere",
+            kept[-1].path.parent,
+        )
 
 
-def _stored_addresses(config: ServerConfig) -> list[str]:
-    """Return the addresses of the other members from the stored state or, if the state is damaged, from the recorded
+def _addresses(config: ServerConfig, urls: PeerUrls) -> list[str]:
+    overrides = dial_overrides(config)
+    return [
+        dial_address_of(url, overrides.get(name) or overrides.get(address_of(url)))
+        for name, known in urls.items()
+        for url in known
+    ]
+
+
+def _stored_urls(config: ServerConfig, stored: StoredData) -> PeerUrls:
+    """Return the peer URLs of the other members from the stored state or, if the state is damaged, from the recorded
     list of peers.
     """
-    overrides = dial_overrides(config)
-    return [dial_address_of(url, overrides.get(name)) for name, urls in _stored_urls(config).items() for url in urls]
-
-
-def _stored_urls(config: ServerConfig) -> PeerUrls:
-    with suppress(StorageError):
-        machine = StateMachine.open(config.data_dir / "state")
-        members = machine.members
-        machine.close(commit=False)
-        return peer_urls_of(members, config.peer_urls)
+    if stored.members:
+        return peer_urls_of(stored.members, config.peer_urls)
     with suppress(StorageError):
         return PeerRecords(config.data_dir).urls
     return {}

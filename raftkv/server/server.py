@@ -23,7 +23,9 @@ from typing import Any, cast
 from google.protobuf.message import Message
 
 from raftkv.config import ServerConfig
-from raftkv.errors import NO_LEADER, ConfigError, Outcome, StorageError, Unavailable
+from raftkv.disk import PinnedDirectory
+from raftkv.errors import NO_LEADER, ConfigError, DataLostError, Outcome, StorageError, Unavailable
+from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
 from raftkv.net.listeners.tls import Tls, open_peer_tls, open_tls
@@ -48,9 +50,10 @@ from raftkv.server.background.tokens import tell_of_tokens
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.bootstrap import correct_first_members, find_origin, warn_of_other_members
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, links, log_files, to_peers
+from raftkv.server.earlier_cluster import former_members_s
 from raftkv.server.force_new_cluster import force_new_cluster
+from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
-    RecordedIdentities,
     connected_peers,
     dial_overrides,
     members_of,
@@ -59,6 +62,7 @@ from raftkv.server.membership import (
     reports_to,
     roster_of,
 )
+from raftkv.server.only_voter import STARTING, confirm_only_voter, must_wait
 from raftkv.server.reachable import with_current_host
 from raftkv.server.rebuilding import leave_when_outvoted, regain_vote
 from raftkv.server.services.auth import AuthService
@@ -92,7 +96,9 @@ from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.environment import check_host
 from raftkv.state.watch import WatchLimits
-from raftkv.storage import DataDir, DataMark, FlightFile, PeerRecords, Wal, WalWriter
+from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
+from raftkv.storage.files import PinnedFiles
+from raftkv.storage.refusal import record_refusal, recorded_refusal
 from raftkv.transport import PeerTransport
 from raftkv.transport.peer_calls import ask_for_hash, hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR
@@ -100,14 +106,7 @@ from raftkv.version import SELF_REPAIR
 log = logging.getLogger("raftkv.server")
 
 MEMBER_CHANGES = (paths.MEMBER_LIST, paths.MEMBER_ADD, paths.MEMBER_PROMOTE, paths.MEMBER_UPDATE)
-NEW_S = 60.0
-"""A member counts as new for this number of seconds after its first start. A new member accepts reports from other
-nodes that it belonged to a larger cluster and has lost its data.
-"""
-FORMER_MEMBERS_S = 3.0
-"""Time for which a new node waits for connections from members of an earlier cluster, which show that the node has lost
-its data. Running members try to reach a missing member every second or two.
-"""
+PINNED_LOOK_S = 0.5
 GRPC_OVERHEAD_BYTES = 512 * 1024
 BATCH_BYTES_MAX = 8 * 1024 * 1024
 """Maximum size of a batch of operations in bytes. `--max-request-bytes` limits each operation in a batch."""
@@ -178,9 +177,13 @@ class Server:
         origin = await find_origin(config, None if peer_tls is None else peer_tls.client_context)
         data_dir = DataDir.open(config.data_dir, create=origin.identity)
         self._opened.callback(self._close_data_dir, data_dir)
+        self._directory = PinnedDirectory(data_dir.path)
+        data_dir.files = PinnedFiles(self._directory)
         bootstrap = origin.bootstrap or correct_first_members(config, data_dir)
         if config.force_new_cluster and bootstrap is None:
             await force_new_cluster(config, data_dir, None if peer_tls is None else peer_tls.client_context)
+        if (refusal := recorded_refusal(data_dir.path)) is not None:
+            raise refusal
         log.info("member %x of cluster %x", data_dir.identity.member_id, data_dir.identity.cluster_id)
         raft = self._open_state(data_dir, bootstrap)
         warn_of_other_members(config, data_dir.identity, self._machine.table)
@@ -195,11 +198,6 @@ class Server:
             credentials=Credentials.of(config),
         )
         self._opened.push_async_callback(self._tie_breaker.close)
-        opened_at = time.monotonic()
-
-        def is_new() -> bool:
-            return bootstrap is not None and time.monotonic() - opened_at < NEW_S
-
         self.node = Node(
             raft,
             config=NodeConfig(
@@ -214,6 +212,7 @@ class Server:
             monitor=self._open_monitor(data_dir, lambda: log_writer.in_flight_since()),
             tie_breaker=self._tie_breaker.port,
         )
+        self._opened.push_async_callback(self._record_refusal, data_dir)
         post = self.node.inbox.post
         applier = Applier(self._machine, post, wanted=(raft.node_id, data_dir.incarnation))
         applier.start()
@@ -222,18 +221,24 @@ class Server:
         self._opened.push_async_callback(self._close_thread, "the log", log_writer.close)
         snapshot_dir = empty_directory(data_dir.path / "snapshots")
         self._members = members_of(self.node, lambda: self._transport)
-        identities = RecordedIdentities(
-            PeerRecords(data_dir.path), lambda: peer_urls_of(self.node.members, config.peer_urls), post
+        guard = self._guard = LineageGuard(
+            self.node,
+            self._machine,
+            data_dir,
+            PeerRecords(data_dir.path, files=data_dir.files),
+            peer_urls=lambda: peer_urls_of(self.node.members, config.peer_urls),
+            is_new=bootstrap is not None,
         )
-        identities.forget(self.node.removed)
+        guard.forget(self.node.removed)
         self._transport = PeerTransport(
             node_id=raft.node_id,
             cluster_id=self.node.cluster_id,
             snapshot_dir=snapshot_dir,
             dial_overrides=dial_overrides(config),
-            report=from_peers(self._drill, reports_to(self.node.inbox, data_dir.path, is_new=is_new)),
-            own_hello=_own_hello(data_dir.mark, config),
-            identities=identities,
+            report=from_peers(self._drill, reports_to(self.node.inbox, data_dir.path)),
+            own_hello=_own_hello(data_dir, config),
+            identities=guard,
+            histories=guard,
             roster=lambda: roster_of(self.node),
             lead=self._lead,
             rpcs=[
@@ -246,6 +251,7 @@ class Server:
             cluster_version=lambda: self._machine.cluster_version,
         )
         self._opened.push_async_callback(self._transport.close)
+        self.node.on_new_term = self._transport.announce
         self._versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.cluster_version,
@@ -264,7 +270,11 @@ class Server:
         for listener in self._listeners:
             self._opened.push_async_callback(listener.close, 0.0)
             listener.bind()
+        if not config.force_new_cluster and must_wait(self.node, self._tie_breaker.port()):
+            guard.hold(STARTING)
         await self._transport.listen(config.listen_peer_urls)
+        is_alone = len(self.node.members) == 1
+        serve_at = asyncio.get_running_loop().time() + (former_members_s(config) if is_alone else 0.0)
         self.node.flight.attach(links=self._transport.links, sync_since=log_writer.in_flight_since)
         if config.data_lost:
             self.node.flight.note("rebuild", reason=config.data_lost)
@@ -274,8 +284,9 @@ class Server:
             applier=applier,
             snapshot_dir=snapshot_dir,
         )
-        if bootstrap is not None and len(bootstrap.members) == 1 and ((config.voters or 1) > 1 or config.tie_breaker):
-            await self._wait_for_former_members()
+        gc.collect()
+        gc.freeze()  # All objects that exist now live as long as the node, so garbage collections can skip them.
+        await self._wait_for_former_members(serve_at)
         for listener in self._listeners:
             await listener.open()
         publishing = publish(
@@ -285,6 +296,10 @@ class Server:
             unreachable=self._transport.unreachable,
         )
         self._in_background(publishing, "raftkv-publish")
+        self._in_background(guard.run(self._transport.announce), "raftkv-lineage")
+        self._in_background(self._watch_directory(), "raftkv-directory")
+        if guard.held:
+            self._in_background(self._confirm_only_voter(), "raftkv-only-voter")
         self._in_background(self._watches.run(), "raftkv-watches")
         self._in_background(self._watches.notify_progress(), "raftkv-progress")
         self._in_background(self._leases.run(), "raftkv-leases")
@@ -293,6 +308,10 @@ class Server:
         self._in_background(self.voters.run(), "raftkv-voters")
         self._in_background(set_first(self.node, self._versions, config), "raftkv-settings")
         self._in_background(self._tie_breaker.run(self.node, self._members), "raftkv-tie-breaker")
+        renewing = self._tie_breaker.keep_current(
+            self.node, self._members, may_renew=lambda: config.force_new_cluster or self._all_connected()
+        )
+        self._in_background(renewing, "raftkv-tie-breaker-term")
         self._in_background(keep_giving_back(), "raftkv-memory")
         if config.auto_rebuild:
             leaving = leave_when_outvoted(
@@ -314,8 +333,6 @@ class Server:
                 clock=time.monotonic,
             )
             self._in_background(compaction.run(), "raftkv-compaction")
-        gc.collect()
-        gc.freeze()  # All objects that exist now live as long as the node, so garbage collections can skip them.
         long_collections = LongCollections()
         gc.callbacks.append(long_collections)
         self._opened.callback(gc.callbacks.remove, long_collections)
@@ -343,17 +360,31 @@ class Server:
         )
         return HealthMonitor(watchdogs, clock=time.monotonic, log_write_since=log_write_since, space=space)
 
-    async def _wait_for_former_members(self) -> None:
-        """Before the first node of a new cluster serves clients, give members of an earlier cluster time to connect. If
-        this node has lost its data, members of its earlier cluster connect to it within a few seconds. A node that has
-        lost its data must not serve clients.
+    async def _wait_for_former_members(self, until: float) -> None:
+        """Give members of an earlier cluster time to call, before this node serves clients as a cluster of one.
 
         Raises:
-            DataLostError: members of an earlier cluster have connected.
+            DataLostError: members of an earlier cluster have called.
         """
-        await asyncio.wait([self.node.stopped], timeout=FORMER_MEMBERS_S)
-        if self.node.stopped.done():
-            self.node.stopped.result()
+        if (wait_s := until - asyncio.get_running_loop().time()) > 0:
+            await asyncio.wait([self.node.stopped], timeout=wait_s)
+            if self.node.stopped.done():
+                self.node.stopped.result()
+
+    def _all_connected(self) -> bool:
+        """Whether the cluster has other members, and all of them have accepted this member's data."""
+        others = {member.ID for member in self.node.members} - {self.node.raft.node_id}
+        return bool(others) and others <= connected_peers(self._transport)
+
+    async def _confirm_only_voter(self) -> None:
+        port = self._tie_breaker.port()
+        await confirm_only_voter(self.node, port, all_connected=self._all_connected, hold=self._guard.hold)
+        self.node.campaign_if_alone()
+
+    async def _watch_directory(self) -> None:
+        while True:
+            await asyncio.sleep(PINNED_LOOK_S)
+            self._directory.check()
 
     async def _close_thread(self, what: str, close: Callable[[float], bool]) -> None:
         """Wait until a thread has finished writing to the disk, but give up if the disk hangs."""
@@ -368,6 +399,12 @@ class Server:
         if not self._is_disk_hung:
             data_dir.close()
 
+    async def _record_refusal(self, data_dir: DataDir) -> None:
+        """If the node has stopped because its data must not be used again, record this for the next start."""
+        error = self.node.stopped.exception() if self.node.stopped.done() else None
+        if isinstance(error, DataLostError) and error.is_final and not self._is_disk_hung:
+            await asyncio.to_thread(record_refusal, data_dir, error)
+
     async def _lead(self, change: store_pb2.MemberChange, timeout_s: float) -> store_pb2.MemberTable:
         """As the leader, carry out a membership change that another node has forwarded."""
         return (await self._members.lead(change, timeout_s=timeout_s)).message()
@@ -379,10 +416,10 @@ class Server:
         with ExitStack() as opened:
             self._machine = StateMachine.open(data_dir.state_path, create=bootstrap)
             opened.callback(self._machine.close, commit=False)
-            self._wal, recovered = Wal.open(data_dir.wal_path, files=log_files(self._drill))
+            self._wal, recovered = Wal.open(data_dir.wal_path, files=log_files(self._drill, data_dir.files))
             opened.callback(self._wal.close)
             raft = recover_raft(
-                _raft_config(self._config, data_dir.identity.member_id),
+                _raft_config(self._config, data_dir),
                 self._wal,
                 recovered,
                 self._machine,
@@ -551,6 +588,7 @@ class Server:
                 log_syncs=log_writer.sync_durations,
                 voters=self.voters.watch,
                 tie_breaker_refusal=lambda: self._tie_breaker.refusal,
+                guard=self._guard,
             ),
             *(() if self._drill is None else (DrillService(self.node, self._drill, config.data_dir),)),
         )
@@ -622,20 +660,23 @@ class Server:
         return await ask_for_hash(address, revision, timeout_s=timeout_s, tls=self._transport.client_context)
 
 
-def _own_hello(mark: DataMark, config: ServerConfig) -> peer_pb2.Hello:
+def _own_hello(data_dir: DataDir, config: ServerConfig) -> peer_pb2.Hello:
+    mark = data_dir.mark
     return peer_pb2.Hello(
         data_id=mark.data_id,
         incarnation=mark.incarnation,
         run_id=mark.run_id,
+        earlier_run_ids=data_dir.earlier_run_ids,
         json_urls=config.json_urls,
         zone=config.zone,
     )
 
 
-def _raft_config(config: ServerConfig, member_id: NodeId) -> RaftConfig:
+def _raft_config(config: ServerConfig, data_dir: DataDir) -> RaftConfig:
     tick_ms = NodeConfig().tick_s * 1000
     return RaftConfig(
-        node_id=member_id,
+        node_id=data_dir.identity.member_id,
+        term_mark=mark_data(data_dir.mark.run_id),
         election_timeout_ticks=round(config.election_timeout_ms / tick_ms),
         heartbeat_interval_ticks=max(1, round(config.heartbeat_interval_ms / tick_ms)),
         tie_break_wait_ticks=round(config.tie_breaker_wait_ms / tick_ms),

@@ -7,6 +7,7 @@ belongs to one member, and contains the write-ahead log and all other files of t
     replay        reads the log, and decides what is damaged; changes nothing                  recovery
     format        encoding of segments and records                                             format
     set_aside     keeps data that a member can no longer use                                   set_aside
+    refusal       records that the data was refused, so that it stays refused                  refusal
     PeerRecords   ids of the peers' data: a peer that has lost its data must not vote          peer_records
     FlightFile    lines of the flight record, limited in size                                  flight_file
     FileSystem    the file operations that this package uses; tests replace the disk           files
@@ -63,9 +64,8 @@ Not implemented
 ---------------
 - Single records are not repaired from peers. A member with a damaged record is replaced by a new, empty member
   (`raftkv.server.rebuilding`).
-- A node does not notice that its log was replaced by an older copy, which looks like a valid, shorter log. Peers
-  usually detect that a node has returned with an older copy of its log (`peer_records`). Peers cannot detect the older
-  copy if it was made while the node was running, and was put back before the next start of the node.
+- A node does not notice that its log was replaced by an older copy, which looks like a valid, shorter log. Only its
+  peers can detect that (`peer_records`, `raftkv.lineage`).
 - Old segment files are not resized. After a change of `segment_bytes`, old files are deleted instead of being reused.
 """
 

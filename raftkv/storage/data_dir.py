@@ -2,8 +2,9 @@
 time.
 
     <data-dir>/LOCK           flock; holds the pid of the process that uses the directory
-               raftkv.json    format, identity, data id, incarnation, checksum; replaced atomically
+               raftkv.json    format, identity, data id, runs, first term, checksum; replaced atomically
                peers.json     ids of the peers' data (`PeerRecords`)
+               refused.json   why the data must not be used again, if it was refused (`refusal`)
                wal/           the write-ahead log (`Wal`)
                state/         files of the state machine
                set-aside/     data of earlier members that was damaged or outdated (`set_aside`)
@@ -25,6 +26,7 @@ from typing import Any, Final
 
 from raftkv.disk import NO_SPACE
 from raftkv.errors import DataDirError, DataLostError, DiskFullError
+from raftkv.lineage import Term
 from raftkv.storage.files import OS_FILES, FileSystem, replace_file
 from raftkv.storage.peer_records import PEERS_TEMPORARY, DataMark, checksum
 from raftkv.storage.recovery import SEGMENT_NAME
@@ -42,6 +44,8 @@ flight record in `flight` can cover several members that have used the directory
 _ETCDS: Final = "member"
 """A directory with this subdirectory is a data directory of etcd."""
 _FORMAT_FILE_BYTES_MAX: Final = 64 * 1024
+RUNS_KEPT: Final = 256
+"""Number of runs whose ids are kept. A peer that has not seen any of these runs can only compare their number."""
 
 RandomBytes = Callable[[int], bytes]
 
@@ -63,6 +67,10 @@ class _Description:
     data_id: int
     incarnation: int
     complete: bool
+    run_ids: tuple[int, ...] = ()
+    """The random ids of the last runs, oldest first."""
+    first_term: Term | None = None
+    """The first term of the cluster, which identifies its history even if the log and the database are damaged."""
 
 
 class DataDir:
@@ -71,19 +79,29 @@ class DataDir:
 
     Attributes:
         path: path of the directory.
-        identity: the member that owns the directory.
         incarnation: number of times that the directory was opened. The number is different for each process, even after
             a crash.
         mark: identifies the data. Peers receive this mark, so that they notice if the data is lost or replaced.
+        files: the file operations for this directory.
+        earlier_run_ids: the ids of the runs before this one, oldest first.
     """
 
-    def __init__(self, path: Path, files: FileSystem, lock: int, description: _Description, run_id: int) -> None:
+    def __init__(self, path: Path, files: FileSystem, lock: int, description: _Description) -> None:
         self.path = path
-        self.identity = description.identity
         self.incarnation = description.incarnation
-        self.mark = DataMark(description.data_id, description.incarnation, run_id=run_id)
-        self._files = files
+        self.mark = DataMark(description.data_id, description.incarnation, run_id=description.run_ids[-1])
+        self.earlier_run_ids = description.run_ids[:-1]
+        self._description = description
+        self.files = files
         self._lock: int | None = lock
+
+    @property
+    def identity(self) -> Identity:
+        return self._description.identity
+
+    @property
+    def first_term(self) -> Term | None:
+        return self._description.first_term
 
     @property
     def wal_path(self) -> Path:
@@ -126,8 +144,7 @@ class DataDir:
             _refuse_foreign_data(path, files)
             lock = _take_lock(path, files)
             try:
-                description = _open_locked(path, create, wal_options, files, random_bytes)
-                return cls(path, files, lock, description, run_id=_draw(random_bytes))
+                return cls(path, files, lock, _open_locked(path, create, wal_options, files, random_bytes))
             except BaseException:
                 files.close(lock)
                 raise
@@ -140,13 +157,23 @@ class DataDir:
         Raises:
             DataDirError: the directory is unreadable or damaged, or has a newer format.
         """
-        if not path.exists():
-            return None
-        with _data_dir_errors(path):
-            if FORMAT_FILE not in files.listdir(path):
-                return None
-            found = _read(path, files)
-            return found.identity if found.complete else None
+        found = _read_complete(path, files)
+        return None if found is None else found.identity
+
+    @staticmethod
+    def first_term_in(path: Path) -> Term | None:
+        """Return the recorded first term of the cluster, if there is one. See `identity_in`."""
+        found = _read_complete(path, OS_FILES)
+        return None if found is None else found.first_term
+
+    def record_first_term(self, term: Term) -> None:
+        """Durably record the first term of the cluster. Raises DataDirError if the disk fails."""
+        self._replace(replace(self._description, first_term=term))
+
+    def _replace(self, description: _Description) -> None:
+        with _data_dir_errors(self.path):
+            _write(self.path, description, self.files)
+        self._description = description
 
     def start_over(self, identity: Identity, *, wal_options: WalOptions | None = None) -> None:
         """Delete the data of the current member, and prepare the directory for another member. The log and the state
@@ -158,10 +185,9 @@ class DataDir:
         Raises:
             DataDirError: the disk failed. The directory is then incomplete, and the next call of `open` fills it.
         """
-        description = _Description(identity, self.mark.data_id, self.incarnation, complete=False)
+        description = replace(self._description, identity=identity, complete=False)
         with _data_dir_errors(self.path):
-            _create(self.path, description, wal_options, self._files, os.urandom)
-        self.identity = identity
+            self._description = _create(self.path, description, wal_options, self.files, os.urandom)
 
     def change_owner(self, identity: Identity) -> None:
         """Give the directory to another member. Call this method only if the directory's current owner was never
@@ -170,10 +196,7 @@ class DataDir:
         Raises:
             DataDirError: the disk failed.
         """
-        description = _Description(identity, self.mark.data_id, self.incarnation, complete=True)
-        with _data_dir_errors(self.path):
-            _write(self.path, description, self._files)
-        self.identity = identity
+        self._replace(replace(self._description, identity=identity))
 
     @staticmethod
     @contextmanager
@@ -215,7 +238,7 @@ class DataDir:
         """Release the lock. Closing the data directory several times is allowed."""
         lock, self._lock = self._lock, None
         if lock is not None:
-            self._files.close(lock)
+            self.files.close(lock)
 
 
 def _open_locked(
@@ -227,12 +250,16 @@ def _open_locked(
 ) -> _Description:
     found = _read(path, files) if FORMAT_FILE in files.listdir(path) else None
     if found is not None and found.complete:
-        return _reopen(path, found, create, files)
+        return _reopen(path, _next_run(found, random_bytes), create, files)
     if create is None:
         raise DataDirError(f"{path} was never completely created; start its member to do that")
-    data_id, runs = (found.data_id, found.incarnation) if found else (0, 0)
-    description = _Description(create, data_id or _draw(random_bytes), runs + 1, complete=False)
-    return _create(path, description, wal_options, files, random_bytes)
+    found = found or _Description(create, _draw(random_bytes), incarnation=0, complete=False)
+    return _create(path, replace(_next_run(found, random_bytes), identity=create), wal_options, files, random_bytes)
+
+
+def _next_run(found: _Description, random_bytes: RandomBytes) -> _Description:
+    run_ids = (*found.run_ids, _draw(random_bytes))[-RUNS_KEPT:]
+    return replace(found, incarnation=found.incarnation + 1, run_ids=run_ids)
 
 
 def foreign_files(names: Iterable[str]) -> list[str]:
@@ -306,9 +333,8 @@ def _reopen(path: Path, found: _Description, ours: Identity | None, files: FileS
         files.sync_dir(path / name)
     if not _has_log(path, files):
         raise DataLostError(f"{path / 'wal'} has lost its log")
-    description = _Description(theirs, found.data_id, found.incarnation + 1, complete=True)
-    _write(path, description, files)
-    return description
+    _write(path, found, files)
+    return found
 
 
 def _take_lock(path: Path, files: FileSystem) -> int:
@@ -338,9 +364,19 @@ def _write(path: Path, description: _Description, files: FileSystem) -> None:
         "data_id": f"{description.data_id:x}",
         "incarnation": description.incarnation,
         "complete": description.complete,
+        "run_ids": " ".join(f"{run_id:x}" for run_id in description.run_ids),
+        "first_term": description.first_term,
     }
     fields["checksum"] = checksum(fields)
     replace_file(files, path, _TEMPORARY, FORMAT_FILE, json.dumps(fields, indent=2).encode() + b"\n")
+
+
+def _read_complete(path: Path, files: FileSystem) -> _Description | None:
+    if not path.exists():
+        return None
+    with _data_dir_errors(path):
+        found = _read(path, files) if FORMAT_FILE in files.listdir(path) else None
+    return found if found is not None and found.complete else None
 
 
 def _read(path: Path, files: FileSystem) -> _Description:
@@ -359,7 +395,11 @@ def _read(path: Path, files: FileSystem) -> _Description:
         if fields.pop("checksum") != checksum(fields):
             raise ValueError("the checksum does not match")
         identity = Identity(int(fields["cluster_id"], 16), int(fields["member_id"], 16), fields["name"])
-        return _Description(identity, int(fields["data_id"], 16), fields["incarnation"], fields["complete"])
+        # Earlier releases write neither of the following fields.
+        run_ids = tuple(int(run_id, 16) for run_id in fields.get("run_ids", "").split())
+        first_term = Term(*fields["first_term"]) if fields.get("first_term") else None
+        data_id = int(fields["data_id"], 16)
+        return _Description(identity, data_id, fields["incarnation"], fields["complete"], run_ids, first_term)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise DataLostError(f"{file} is damaged: {error}") from error
 

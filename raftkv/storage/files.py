@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 from typing import Final, Protocol
 
-from raftkv.disk import sync_directory
+from raftkv.disk import PinnedDirectory, sync_directory
 
 
 class FileSystem(Protocol):
@@ -128,6 +128,27 @@ class OsFileSystem:
 
     def sync_dir(self, path: Path) -> None:
         sync_directory(path)
+
+
+class PinnedFiles(OsFileSystem):
+    """The files of a running node. If its directory was replaced, operations on paths raise StorageError, so that the
+    node does not write into the data of another member.
+    """
+
+    def __init__(self, directory: PinnedDirectory) -> None:
+        self._directory = directory
+
+    def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
+        self._directory.check()
+        return super().open(path, create=create, is_synced=is_synced)
+
+    def rename(self, source: Path, target: Path) -> None:
+        self._directory.check()
+        super().rename(source, target)
+
+    def unlink(self, path: Path) -> None:
+        self._directory.check()
+        super().unlink(path)
 
 
 OS_FILES: Final[FileSystem] = OsFileSystem()

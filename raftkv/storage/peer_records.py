@@ -3,19 +3,19 @@ returns with an older copy, it must not vote again.
 
 A member's id is computed from its URLs. A member with an emptied or restored disk therefore returns under its old id,
 and could vote and acknowledge a second time in the same term. A member cannot notice that it has lost data, but its
-peers can. Before a node accepts messages from a peer, `record_identity` stores the id of the peer's data directory, and
-how often that directory was opened (its incarnation). When the peer connects again, a comparison with the stored values
-shows what has happened to its data:
+peers can. Before a node accepts messages from a peer, `record_identity` stores the id of the peer's data directory, how
+often that directory was opened (its incarnation), and the random id of this run. When the peer connects again, it sends
+the ids of its earlier runs, too. A comparison with the stored values shows what has happened to its data:
 
-    another data directory               the peer has lost its data
-    a lower incarnation                  an older copy was put back
-    the same incarnation, another run    an older copy was put back, from before the run that was recorded
+    another data directory                the peer has lost its data
+    a lower incarnation                   an older copy was put back
+    another run at the same incarnation   an older copy was put back, and was perhaps started several times since
 
 The file also has the peer URLs of the other members. A member whose state is damaged uses these URLs to find the other
 members.
 
-Not implemented: if a copy of the data is taken while the node runs, and is put back before the node's next start, the
-peers do not detect this.
+The records do not show a copy that was taken during the peer's last recorded run. `raftkv.server.lineage_guard`
+compares the logs for that.
 """
 
 from __future__ import annotations
@@ -79,11 +79,11 @@ class PeerRecords:
             if PEERS_FILE in files.listdir(directory):
                 self._marks, self.urls = self._read()
 
-    def knows(self, member: NodeId, mark: DataMark) -> bool:
-        """Return whether `mark` is already recorded as the identity of the member's data."""
-        return self._marks.get(member) == mark
+    def mark_of(self, member: NodeId) -> DataMark | None:
+        """Return the data with which the member was last accepted; None if it was never accepted."""
+        return self._marks.get(member)
 
-    def record_identity(self, member: NodeId, mark: DataMark) -> None:
+    def record_identity(self, member: NodeId, mark: DataMark, earlier_run_ids: Sequence[int] = ()) -> None:
         """Compare the identifier of a peer's data with the recorded identifier, and durably record the new one.
 
         Raises:
@@ -94,8 +94,8 @@ class PeerRecords:
             known = self._marks.get(member)
             if known == mark:
                 return
-            if known is not None:
-                _check(known, mark)
+            if known is not None and (why := why_outdated(known, mark, earlier_run_ids)):
+                raise PeerDataError(why)
             self._save(self._marks | {member: mark}, self.urls)
 
     def record_urls(self, urls: PeerUrls) -> None:
@@ -143,13 +143,18 @@ class PeerRecords:
             raise CorruptionError(f"{file} is damaged: {error}") from error
 
 
-def _check(known: DataMark, mark: DataMark) -> None:
+def why_outdated(known: DataMark, mark: DataMark, earlier_run_ids: Sequence[int]) -> str:
+    """Return why the data `mark` does not continue the data `known`; an empty string if it does.
+
+    `earlier_run_ids` are the ids of the last runs before `mark`, oldest first. Earlier releases keep none.
+    """
     if mark.data_id != known.data_id:
-        raise PeerDataError("it has lost its data: it was a member with another data directory")
-    if mark.incarnation < known.incarnation or (mark.incarnation == known.incarnation and mark.run_id != known.run_id):
-        raise PeerDataError(
-            f"it has an older copy of its data: opened {mark.incarnation} times, and {known.incarnation} times before"
-        )
+        return "it has lost its data: it was a member with another data directory"
+    run_ids = [mark.run_id, *reversed(earlier_run_ids)]
+    runs_since = mark.incarnation - known.incarnation
+    if runs_since < 0 or (runs_since < len(run_ids) and run_ids[runs_since] != known.run_id):
+        return "it has an older copy of its data: it has run with newer data before"
+    return ""
 
 
 def _encode(marks: dict[NodeId, DataMark], urls: PeerUrls) -> bytes:

@@ -3,15 +3,13 @@
     <data-dir>/set-aside/2026-12-24T02-38-11Z-damaged/wal, state, ...
                                                       reason.txt
 
-The files are renamed, and not copied. Data that was set aside is deleted when the disk has no room for the new member's
-data. No committed data is lost when the damaged data is deleted, because the other members have copies.
+The files are renamed, and not copied. Only an operator deletes them, even if the disk is full, because they might be the
+only copy of an acknowledged write. Each subdirectory is a data directory, which `put_back` makes the current one again.
 """
 
 from __future__ import annotations
 
-import logging
 import os
-import shutil
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -19,17 +17,16 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.disk import disk_errors, sync_directory
-from raftkv.storage.data_dir import FORMAT_FILE, SET_ASIDE
+from raftkv.errors import DataDirError
+from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, SET_ASIDE
+from raftkv.storage.refusal import REFUSAL_FILE
 
 REASON_FILE: Final = "reason.txt"
-FREE_BYTES_MIN: Final = 128 * 1024 * 1024
-"""Minimum free disk space for the log and the database of an empty member."""
-_DATA: Final = ("state", "snapshots", "wal", "peers.json", "force-new-cluster.done", FORMAT_FILE)
+_PUTTING_BACK: Final = "putting-back"
+_DATA: Final = ("state", "snapshots", "wal", "peers.json", "force-new-cluster.done", REFUSAL_FILE, FORMAT_FILE)
 """Names of the files and directories to move, in this order. If only some of these files have been moved, the data
 directory still counts as damaged.
 """
-
-log = logging.getLogger("raftkv.storage")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +54,7 @@ def set_aside(data_dir: Path, *, kind: str, reason: str) -> Path | None:
         reason: the complete error message, which is stored with the data.
 
     Returns:
-        The path of the new subdirectory. If there was no data, or if the data was deleted because the disk is full, the
-        result is None.
+        The path of the new subdirectory. If there was no data, the result is None.
 
     Raises:
         StorageError: the disk failed. A further call of this function moves the remaining files.
@@ -67,15 +63,45 @@ def set_aside(data_dir: Path, *, kind: str, reason: str) -> Path | None:
         names = [name for name in _DATA if os.path.lexists(data_dir / name)]
         if not names:
             return None
-        target = _free_target(data_dir, kind, names)
+        target = _unfinished(data_dir, names) or _free_target(data_dir, kind)
         target.mkdir(mode=0o700, parents=True, exist_ok=True)
         (target / REASON_FILE).write_text(f"{reason}\n")
         for name in names:
             (data_dir / name).rename(target / name)
         for path in (target, target.parent, data_dir):
             sync_directory(path)
-        _make_room(data_dir, needed=_bytes_on_disk(target) + FREE_BYTES_MIN)
-        return target if target.exists() else None
+        return target
+
+
+def put_back(data_dir: Path, kept: Path) -> Path | None:
+    """Durably make data that was set aside the current data again. The caller must have locked the data directory.
+
+    Returns:
+        The subdirectory to which the current data was moved; None if there was none.
+
+    Raises:
+        DataDirError: `kept` does not contain the data of a member.
+        StorageError: the disk failed. A further call of this function moves the remaining files.
+    """
+    with disk_errors(f"cannot put back {kept}"):
+        if not (kept / FORMAT_FILE).exists() and not any((kept / name).exists() for name in ("state", "wal")):
+            raise DataDirError(f"{kept} holds no data of a member")
+        # While this file exists, the files in the data directory have come from `kept`.
+        begun, replaced = kept / _PUTTING_BACK, None
+        if not begun.exists() or (data_dir / FORMAT_FILE).exists():
+            replaced = set_aside(data_dir, kind="replaced", reason=f"{kept.name} was put back")
+            begun.touch()
+            sync_directory(kept)
+        for name in _DATA:
+            if os.path.lexists(kept / name):
+                (kept / name).rename(data_dir / name)
+        sync_directory(data_dir)
+        for name in (_PUTTING_BACK, REASON_FILE, LOCK_FILE):
+            (kept / name).unlink(missing_ok=True)
+        if not os.listdir(kept):
+            kept.rmdir()
+        sync_directory(kept.parent)
+    return replaced
 
 
 def list_set_aside(data_dir: Path) -> list[SetAside]:
@@ -88,23 +114,20 @@ def list_set_aside(data_dir: Path) -> list[SetAside]:
         return [SetAside(path, _bytes_on_disk(path), _reason(path)) for path in _kept(data_dir)]
 
 
-def _free_target(data_dir: Path, kind: str, names: list[str]) -> Path:
-    """Return a subdirectory that contains none of these names. Data can be set aside twice within one second."""
+def _unfinished(data_dir: Path, names: list[str]) -> Path | None:
+    """Return the subdirectory to which an interrupted call has moved the other files of this data, if there is one."""
+    last = _kept(data_dir)[-1:]
+    return next((path for path in last if not any(os.path.lexists(path / name) for name in names)), None)
+
+
+def _free_target(data_dir: Path, kind: str) -> Path:
+    """Return the path of a new subdirectory. Data can be set aside twice within one second."""
     first = target = data_dir / SET_ASIDE / f"{time.strftime('%Y-%m-%dT%H-%M-%SZ', time.gmtime())}-{kind}"
     number = 1
-    while any(os.path.lexists(target / name) for name in names):
+    while os.path.lexists(target):
         number += 1
         target = first.with_name(f"{first.name}-{number}")
     return target
-
-
-def _make_room(data_dir: Path, *, needed: int) -> None:
-    """Delete damaged or outdated data, oldest first, until `needed` bytes of disk space are free."""
-    for path in _kept(data_dir):
-        if shutil.disk_usage(data_dir).free >= needed:
-            return
-        log.warning("deletes %s: the disk needs room for the new copy of the data", path)
-        shutil.rmtree(path)
 
 
 def _kept(data_dir: Path) -> list[Path]:

@@ -25,7 +25,8 @@ sends its requests again.
 
 A `Hello` identifies the sender's cluster, member ID, data and protocol version. A node whose `Hello` does not match
 what the receiver expects is refused, and is told the reason. A node that has lost its data, or was restored from an
-older copy of its data, must not vote, so its peers refuse it.
+older copy of its data, must not vote, so its peers refuse it. Members also exchange a `Claim` that describes their
+logs: in the handshake, when a term begins, and once a second. Members with different histories are not connected.
 
 Anyone can connect to the peer port. An invalid message closes the connection on which it arrived, but never stops the
 node. When an unverified caller sends a member table, the node usually does not use this table, but requests the member
@@ -34,7 +35,7 @@ tables of its known members.
 Not implemented: protection against impersonation without TLS. Without TLS, a caller that knows a member's ID and data
 ID can impersonate this member. Without TLS, a node that cannot reach most of its known members also connects to
 addresses that it has received from an unverified caller. The node also sends its own data ID to these unverified
-addresses.
+addresses. Without TLS, a caller can stop the only voter of a cluster by posing as a member of a larger history.
 """
 
 from __future__ import annotations

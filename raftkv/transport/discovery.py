@@ -32,6 +32,8 @@ from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import ClientContext
+from raftkv.transport.failure_detection import is_refused
+from raftkv.transport.handshake import Histories, counts_as_removal
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer, peer_rpc, remaining_s
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -40,6 +42,7 @@ log = logging.getLogger("raftkv.transport")
 
 ASK_EVERY_S = 1.0
 ASK_WAIT_S = 1.0
+CALL_AGAIN_S = 0.05
 LEAD_WAIT_S = 5.0
 """Timeout for a membership change if the caller sent no deadline."""
 ROSTER_MEMBERS_MAX = 100
@@ -134,8 +137,7 @@ class Discovery:
         on_removed: called with the name of a known member whose table says that this node was removed.
         on_newer: called when the result of `newer_members` or `unverified_members` might have changed.
         on_call: called when another node of this cluster has sent its member table.
-        on_missed: called with the other members' peer URLs when this node is its cluster's only member, but another
-            node lists it as a member of a larger cluster.
+        histories: compares histories. The table of a member with another history is not used.
         lead: carries out a membership change if this node is the leader.
         tls: returns the TLS context for a connection to a peer.
     """
@@ -149,7 +151,7 @@ class Discovery:
         on_removed: Callable[[str], None],
         on_newer: Callable[[], None],
         on_call: Callable[[], None],
-        on_missed: Callable[[tuple[str, ...]], None],
+        histories: Histories,
         lead: Lead | None,
         tls: ClientContext | None = None,
     ) -> None:
@@ -159,7 +161,7 @@ class Discovery:
         self._on_removed = on_removed
         self._on_newer = on_newer
         self._on_call = on_call
-        self._on_missed = on_missed
+        self._histories = histories
         self._lead = lead
         self._tls = tls
         self._newer: peer_pb2.Roster | None = None
@@ -196,19 +198,28 @@ class Discovery:
         """Every second, ask each peer that has no open stream to this node for its member table. If an unverified node
         has sent a newer table, also ask all known members for theirs.
         """
-        missed: set[NodeId] = set()
+        now = asyncio.get_running_loop().time
+        began = now()
         while True:
-            await asyncio.sleep(ASK_EVERY_S)
-            absent = {link.node for link in self._links() if not link.is_connected}
+            # A host that is down takes the whole time limit, and must be called as soon as it is back.
+            await asyncio.sleep(began + ASK_EVERY_S - now())
+            began = now()
             in_doubt, self._must_ask_again = self._must_ask_again, False
-            asked = [
-                link for link in self._links() if link.node in missed & absent or (in_doubt and not link.is_unverified)
-            ]
+            asked = [link for link in self._links() if not link.is_connected or (in_doubt and not link.is_unverified)]
             await asyncio.gather(*map(self.ask, asked))
             if self._unverified is not None and not self._lacks_members():
                 self._unverified = None
                 self._on_newer()
-            missed = absent
+
+    async def keep_calling(self, link: PeerLink) -> None:
+        """Ask a missing peer on this host for its member table as soon as its port is open again. If it has lost its
+        data, it might otherwise serve a new cluster until `keep_asking` reaches it.
+        """
+        while link in self._links() and not link.is_connected:
+            if not await is_refused([link.address], ()):
+                await self.ask(link)
+                return
+            await asyncio.sleep(CALL_AGAIN_S)
 
     def _lacks_members(self) -> bool:
         """Return whether a known member is not connected to this node. The missing member might be the leader, so that a
@@ -220,7 +231,7 @@ class Discovery:
         """Exchange member tables with a peer, if the peer responds."""
         is_verified = link.is_verified  # Another task might change the address before the response arrives.
         try:
-            roster = await ask_for_roster(link.address, self._own(), tls=self._tls)
+            roster = await ask_for_roster(link.address, self._with_claim(), tls=self._tls)
         except PeerError as error:
             log.debug("cannot get the member table: %s", error)
             if self._node_id > link.node:
@@ -231,11 +242,17 @@ class Discovery:
                 link.try_other_address(is_verified=link.is_connected)
             return
         if is_verified:
-            self._accept(roster, link.name)
+            self._accept(roster, link)
         else:
             self._note_unverified(roster)
 
-    def _accept(self, roster: peer_pb2.Roster, source: str) -> None:
+    def _with_claim(self) -> peer_pb2.Roster:
+        own = self._own()
+        return peer_pb2.Roster(
+            cluster_id=own.cluster_id, index=own.index, table=own.table, claim=self._histories.claim()
+        )
+
+    def _accept(self, roster: peer_pb2.Roster, link: PeerLink) -> None:
         """Use the member table of a known member if it is newer than this node's table.
 
         If the received table says that this node was removed, the node accepts this even from an older table, because
@@ -243,15 +260,24 @@ class Discovery:
         entries than the removed members. The remaining member's table is then correct, although it has a lower index
         than the tables of the removed members.
         """
-        if roster.cluster_id == self._own().cluster_id and self._node_id in roster.table.removed:
-            self._on_removed(source)
-        elif self._is_news(roster) and (self._newer is None or roster.index > self._newer.index):
-            self._newer = roster
-            self._on_newer()
+        if roster.cluster_id != self._own().cluster_id:
+            return
+        if self._node_id in roster.table.removed and counts_as_removal(self._histories, roster.claim):
+            self._on_removed(link.name)
+        elif why := self._histories.conflict(roster.claim):
+            # A removed member stops by itself, and a node with another ID is not this peer.
+            if link.node not in self.removed and link.node not in roster.table.removed:
+                self._histories.diverged(link.node, roster.claim, why)
+        else:
+            if not link.is_connected:
+                self._histories.answered(link.node, roster.claim)
+            if self._is_news(roster) and (self._newer is None or roster.index > self._newer.index):
+                self._newer = roster
+                self._on_newer()
 
     def _note_unverified(self, roster: peer_pb2.Roster) -> None:
         """Process a member table from an unverified node."""
-        if not self._is_news(roster):
+        if not self._is_news(roster) or self._histories.conflict(roster.claim):
             return
         self._must_ask_again = True
         is_newer = self._unverified is None or roster.index > self._unverified.index
@@ -268,27 +294,13 @@ class Discovery:
         return [peer_rpc("Meet", self._serve_meet), peer_rpc("ChangeMembers", self._serve_change)]
 
     async def _serve_meet(self, theirs: peer_pb2.Roster, _call: Call) -> peer_pb2.Roster:
-        own = self._own()
         if theirs.cluster_id:
-            _check_cluster(theirs.cluster_id, own)
+            if len(theirs.table.members) <= ROSTER_MEMBERS_MAX:
+                self._histories.missed(theirs)
+            _check_cluster(theirs.cluster_id, self._own())
             self._on_call()
             self._note_unverified(theirs)
-            if others := self._missed_by(theirs):
-                self._on_missed(others)
-        return own
-
-    def _missed_by(self, roster: peer_pb2.Roster) -> tuple[str, ...]:
-        """Return the other members' peer URLs if a newer member table lists this node as a started member of a larger
-        cluster. The result is empty if this node's own member table contains more than one member.
-        """
-        own = self._own()
-        if len(own.table.members) != 1 or not self._is_news(roster):
-            return ()
-        own_urls = set(own.table.members[0].peerURLs)
-        others = [one for one in roster.table.members if own_urls.isdisjoint(one.peerURLs)]
-        was_member = any(one.clientURLs and one not in others for one in roster.table.members)
-        urls = (url for one in others if one.ID not in own.table.removed for url in one.peerURLs)
-        return tuple(urls) if was_member else ()
+        return self._with_claim()
 
     async def _serve_change(self, request: peer_pb2.ChangeMembersRequest, call: Call) -> peer_pb2.ChangeMembersResponse:
         _check_cluster(request.cluster_id, self._own())

@@ -70,15 +70,6 @@ class Removed:
 
 
 @immutable
-class Missed:
-    """This node is the only member of its cluster, but other nodes with the same cluster ID list it as a member of
-    their larger cluster. `peer_urls` are the addresses of the other nodes.
-    """
-
-    peer_urls: tuple[str, ...]
-
-
-@immutable
 class TransportFailed:
     """A background task of the transport has failed with an unexpected error. The node must stop."""
 
@@ -86,14 +77,5 @@ class TransportFailed:
 
 
 TransportEvent = (
-    Received
-    | SnapshotReceived
-    | PeerConnected
-    | PeerLost
-    | PeerDead
-    | DataRefused
-    | TooOld
-    | Removed
-    | Missed
-    | TransportFailed
+    Received | SnapshotReceived | PeerConnected | PeerLost | PeerDead | DataRefused | TooOld | Removed | TransportFailed
 )

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
-from raftkv.errors import PeerDataError, PeerError, PeerTooOld
+from raftkv.errors import PeerDataError, PeerDiverged, PeerError, PeerTooOld
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
 from raftkv.version import CLUSTER_VERSION
@@ -34,12 +34,46 @@ class PeerIdentities(Protocol):
         """Delete the recorded data IDs of members that were removed, or were never confirmed as members."""
 
 
+class Histories(Protocol):
+    """Compares this member's history with those of its peers (`raftkv.lineage`). Called on the event loop."""
+
+    def claim(self, *, is_short: bool = False) -> peer_pb2.Claim:
+        """Describe this member's log. A short claim has only its first and its latest terms."""
+
+    def introduce(self, hello: peer_pb2.Hello) -> None:
+        """Add this member's claim, and its record of the receiver's data, to a `Hello`."""
+
+    def check(self, hello: peer_pb2.Hello) -> str:
+        """Return why the sender has another history; otherwise an empty string. Raises PeerDataError if the sender has
+        the same history, but has lost data.
+        """
+
+    def is_known(self, hello: peer_pb2.Hello) -> bool:
+        """Whether the sender knows the recorded ID of its data, which other callers do not."""
+
+    def conflict(self, claim: peer_pb2.Claim) -> str:
+        """Return why a claim shows another history; otherwise an empty string."""
+
+    def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
+        """Report that a connected peer has this member's history. A peer of an earlier release has no claim."""
+
+    def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+        """Report that a verified peer with this member's history has answered a request, but is not connected."""
+
+    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
+        """Report that a verified peer has another history."""
+
+    def missed(self, roster: peer_pb2.Roster) -> None:
+        """Report the member table of an unverified caller, which might show that this member has lost data."""
+
+
 class Handshake:
     """Creates this node's `Hello`, and checks the `Hello` of every other node.
 
     Args:
         ours: the `Hello` fields that describe this node's data.
         identities: stores the peers' data IDs, and is called on a separate thread.
+        histories: compares the histories of the two members.
         cluster_version: returns the version that every member must support.
     """
 
@@ -50,12 +84,14 @@ class Handshake:
         cluster_id: int,
         ours: peer_pb2.Hello,
         identities: PeerIdentities,
+        histories: Histories,
         cluster_version: Callable[[], int],
     ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._ours = ours
         self._identities = identities
+        self.histories = histories
         self._cluster_version = cluster_version
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="raftkv-meet")
         """Thread that records the peers' data IDs, so that a handshake does not wait for other disk operations."""
@@ -71,6 +107,7 @@ class Handshake:
             receiver=receiver,
         )
         hello.MergeFrom(self._ours)
+        self.histories.introduce(hello)
         return hello
 
     def check(self, hello: peer_pb2.Hello, *, known: Collection[NodeId], expected: NodeId | None = None) -> None:
@@ -99,15 +136,25 @@ class Handshake:
     async def record_identity(self, hello: peer_pb2.Hello) -> None:
         """Store the ID of the peer's data, and compare it with the ID that was stored before.
 
-        Raises PeerDataError if the peer's data was lost or replaced. Raises PeerTooOld if the peer's program does not
-        support the current cluster version.
+        Raises:
+            PeerDiverged: the peer has another history.
+            PeerDataError: the peer's data was lost or replaced.
+            PeerTooOld: the peer's program does not support the current cluster version.
         """
         needed, known = self._cluster_version(), version_known(hello)
         if known < needed:
             raise PeerTooOld(
                 f"the cluster is at version {needed}, and the raftkv of this member knows {known}: install a newer one"
             )
+        if why := self.histories.check(hello):
+            raise PeerDiverged(why)
         await asyncio.get_running_loop().run_in_executor(self._writer, self._identities.record_identity, hello)
+
+    def refusal(self, error: PeerDataError | PeerDiverged) -> bytes:
+        """Return the last frame that is sent to a refused peer, which tells it the reason."""
+        if isinstance(error, PeerDiverged):
+            return peer_pb2.Frame(diverged=str(error), claim=self.histories.claim()).SerializeToString()
+        return peer_pb2.Frame(data_refused=str(error), too_old=isinstance(error, PeerTooOld)).SerializeToString()
 
     async def forget(self, node: NodeId) -> None:
         await asyncio.get_running_loop().run_in_executor(self._writer, self._identities.forget, [node])
@@ -122,8 +169,8 @@ def version_known(hello: peer_pb2.Hello) -> int:
     return hello.cluster_version_highest or 1
 
 
-def refusal(error: PeerDataError) -> bytes:
-    """Return the last frame that is sent to a refused peer, which tells the peer to stop. A peer is refused if its data
-    was lost or replaced, or if its program is too old.
+def counts_as_removal(histories: Histories, claim: peer_pb2.Claim) -> bool:
+    """Whether this member must stop if a peer with this claim says that it was removed. A leftover member of another
+    history must not stop a cluster, but a cluster that serves after `--force-new-cluster` must.
     """
-    return peer_pb2.Frame(data_refused=str(error), too_old=isinstance(error, PeerTooOld)).SerializeToString()
+    return claim.is_serving or not histories.conflict(claim)

@@ -80,6 +80,8 @@ class PeerLink:
         """URLs of the peer's JSON API, if the peer serves it on other URLs than its gRPC API."""
         self.zone = ""
         """Failure domain that the peer named in its last handshake; empty if there was none."""
+        self.claim: peer_pb2.Claim | None = None
+        """The peer's last description of its log; None if the peer runs an earlier release."""
         self._urgent: deque[Message] = deque()
         self._bulk: deque[Message] = deque()
         """Queue of the messages in `_BULK`."""

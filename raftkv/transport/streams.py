@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NoReturn
 
 from google.protobuf.message import DecodeError
 
 from raftkv import wire
-from raftkv.errors import PeerDataError, PeerError
+from raftkv.errors import PeerDataError, PeerDiverged, PeerError
 from raftkv.log_once import LogOnce
 from raftkv.net.listeners.http2_protocol import Http2Protocol
 from raftkv.pb import peer_pb2
@@ -29,7 +29,7 @@ from raftkv.transport.events import (
     TransportEvent,
 )
 from raftkv.transport.failure_detection import has_died
-from raftkv.transport.handshake import PACKED_FRAMES, Handshake, refusal, version_known
+from raftkv.transport.handshake import PACKED_FRAMES, Handshake, counts_as_removal, version_known
 from raftkv.transport.link import PeerLink
 from raftkv.transport.packed import is_packed, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
@@ -61,6 +61,7 @@ class Streams:
         handshake: checks the identity of peers.
         log_once: limits log lines about refused peers.
         report: called with every event.
+        on_dead: called when the process of a peer has ended.
         start: starts a background task.
         tls: returns the TLS context for a connection to a peer.
     """
@@ -74,6 +75,7 @@ class Streams:
         handshake: Handshake,
         log_once: LogOnce,
         report: Callable[[TransportEvent], None],
+        on_dead: Callable[[PeerLink], None],
         start: Callable[[Coroutine[Any, Any, None], str], asyncio.Task[None]],
         tls: ClientContext | None = None,
     ) -> None:
@@ -81,8 +83,11 @@ class Streams:
         self._links = links
         self._removed = removed
         self._handshake = handshake
+        self._histories = handshake.histories
+        self._calling_back: set[NodeId] = set()
         self._log_once = log_once
         self._report = report
+        self._on_dead = on_dead
         self._start = start
         self._tls = tls
         self._redial_signal: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -132,14 +137,16 @@ class Streams:
             # `asyncio.wait_for` is not used here, because it can ignore a cancellation in Python 3.11.
             async with asyncio.timeout(HELLO_WAIT_S):
                 first = _frame_of(await stream.receive())
-            if first.data_refused or first.removed:
+            if first.data_refused or first.removed or first.diverged:
                 self._report_refusal(link, first)
             self._handshake.check(first.hello, known=self._links, expected=link.node)
             try:
                 await self._handshake.record_identity(first.hello)
-            except PeerDataError as error:
+            except (PeerDataError, PeerDiverged) as error:
                 self._log_once(log, f"refused {link.name} at {link.address}", str(error))
-                stream.send(refusal(error))
+                stream.send(self._handshake.refusal(error))
+                if isinstance(error, PeerDiverged) and link.is_verified:
+                    self._histories.diverged(link.node, first.hello.claim, str(error))
                 # Wait a moment before the connection is closed, so that the peer can receive the refusal.
                 await asyncio.wait([stream.ended], timeout=HELLO_WAIT_S)
                 raise
@@ -176,16 +183,39 @@ class Streams:
             # Check the peer again, because members might have been added or removed since the first check.
             self._handshake.check(first.hello, known=self._links)
         except PeerError as error:
-            if isinstance(error, PeerDataError):
-                stream.send(refusal(error))
+            if isinstance(error, PeerDataError | PeerDiverged):
+                stream.send(self._handshake.refusal(error))
+                if isinstance(error, PeerDiverged):
+                    self._verify_divergence(first.hello, str(error))
             elif self._handshake.is_of_cluster(first.hello) and first.hello.sender in self._removed():
-                stream.send(peer_pb2.Frame(removed=True).SerializeToString())
+                stream.send(peer_pb2.Frame(removed=True, claim=self._histories.claim()).SerializeToString())
             self._log_once(log, f"refused a peer from {caller}", str(error))
             stream.refuse(str(error))
             return
         link = self._links[first.hello.sender]
         stream.send(peer_pb2.Frame(hello=self._handshake.hello(link.node)).SerializeToString())
         await self._run(link, stream, first.hello)
+
+    def _verify_divergence(self, hello: peer_pb2.Hello, why: str) -> None:
+        """Report a caller with another history if it is certainly a member. Otherwise, repeat the handshake at the
+        member's address, because anybody could have used its ID to stop this node.
+        """
+        link = self._links.get(hello.sender)
+        if link is None or not link.is_verified:
+            return
+        if self._histories.is_known(hello):
+            self._histories.diverged(link.node, hello.claim, why)
+        elif self._node_id > link.node and not link.is_connected and link.node not in self._calling_back:
+            self._calling_back.add(link.node)
+            self._start(self._call_back(link), f"raftkv-call-back-{link.name}")
+
+    async def _call_back(self, link: PeerLink) -> None:
+        try:
+            await self._dial(link)
+        except PeerError as error:
+            log.debug("%s was called back: %s", link.name, error)
+        finally:
+            self._calling_back.discard(link.node)
 
     # Both sides -------------------------------------------------------------------------------------------------------
 
@@ -196,6 +226,8 @@ class Streams:
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
         link.zone = hello.zone
+        link.claim = hello.claim if hello.HasField("claim") else None
+        self.announce([link])  # The logs might have changed during the handshake.
         self._report(PeerConnected(link.node))
         log.debug("connected with %s", link.name)
         try:
@@ -206,6 +238,24 @@ class Streams:
         finally:
             if link.detach(stream, reason):
                 self._report_loss(link, reason)
+
+    def announce(self, links: Iterable[PeerLink]) -> None:
+        """Send this member's claim to these peers, and compare it with their last claims."""
+        frame = peer_pb2.Frame(claim=self._histories.claim(is_short=True)).SerializeToString()
+        for link in links:
+            if link.stream is not None and self._compare(link, link.stream) and link.claim is not None:
+                link.stream.send(frame)
+
+    def _compare(self, link: PeerLink, stream: PeerStream) -> bool:
+        """Return whether the peer's last claim fits this member's log. Otherwise, close the stream, so that the next
+        handshake decides with the whole lineages which member stops.
+        """
+        if link.claim is not None and (why := self._histories.conflict(link.claim)):
+            log.warning("closing the stream with %s: %s", link.name, why)
+            stream.close(why)
+            return False
+        self._histories.accepted(link.node, link.claim)
+        return True
 
     async def _watch(self, link: PeerLink, stream: PeerStream) -> None:
         """Wait for `KEEPALIVE_S`, then ping the peer if it has sent nothing, and close the stream if the peer does not
@@ -223,18 +273,23 @@ class Streams:
 
     def _receive(self, link: PeerLink, stream: PeerStream, data: bytes) -> None:
         try:
-            messages = [unpack(data, link.node, self._node_id)] if is_packed(data) else self._decode(link, data)
+            messages = [unpack(data, link.node, self._node_id)] if is_packed(data) else self._decode(link, stream, data)
         except PeerError as error:
             log.warning("closing the stream with %s: %s", link.name, error)
             stream.close(str(error))
             return
-        self._report(Received(messages))
+        if messages:
+            self._report(Received(messages))
 
-    def _decode(self, link: PeerLink, data: bytes) -> list[Message]:
+    def _decode(self, link: PeerLink, stream: PeerStream, data: bytes) -> list[Message]:
         """Decode the messages in a protobuf frame. Raises PeerError."""
         frame = _frame_of(data)
-        if frame.data_refused or frame.removed:
+        if frame.data_refused or frame.removed or frame.diverged:
             self._report_refusal(link, frame)
+        if frame.HasField("claim"):
+            link.claim = frame.claim
+            if not self._compare(link, stream):
+                return []
         messages = []
         for pb in frame.messages:
             message = wire.decode_message(pb)
@@ -247,11 +302,15 @@ class Streams:
         """Report that the peer refuses this node, and raise PeerError."""
         if not link.is_verified:
             raise PeerError("an unverified peer refuses this member")
+        if frame.diverged:
+            self._histories.diverged(link.node, frame.claim, frame.diverged)
+            raise PeerDiverged(frame.diverged)
         if frame.data_refused:
             why = f"{link.name} refuses this member: {frame.data_refused}"
             self._report(TooOld(why) if frame.too_old else DataRefused(why))
             raise PeerError(frame.data_refused)
-        self._report(Removed(link.name))
+        if counts_as_removal(self._histories, frame.claim):
+            self._report(Removed(link.name))
         raise PeerError("this member was removed from the cluster")
 
     def _report_loss(self, link: PeerLink, reason: str) -> None:
@@ -266,6 +325,7 @@ class Streams:
         if await has_died(lambda: ({link.address, *link.peer.dials}, link.peer.clients), lambda: link.is_connected):
             log.info("%s is dead: its stream broke and it refuses connections", link.name)
             self._report(PeerDead(link.node, "it refuses connections"))
+            self._on_dead(link)
 
 
 def _frame_of(data: bytes) -> peer_pb2.Frame:

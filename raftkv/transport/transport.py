@@ -20,7 +20,7 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.log_once import LogOnce
-from raftkv.net.addresses import address_of, are_urls, is_tls
+from raftkv.net.addresses import address_of, are_urls, host_of, is_loopback, is_tls
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, Rpc, parsed
@@ -30,8 +30,8 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
-from raftkv.transport.events import Missed, Removed, SnapshotReceived, TransportEvent, TransportFailed
-from raftkv.transport.handshake import Handshake, PeerIdentities
+from raftkv.transport.events import Removed, SnapshotReceived, TransportEvent, TransportFailed
+from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
 from raftkv.transport.link import PeerAddress, PeerLink, PeerTraffic
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
 from raftkv.transport.snapshot_stream import receive_snapshot, send_snapshot
@@ -56,6 +56,7 @@ class PeerTransport:
         report: called with every event (`events.py`).
         own_hello: the `Hello` fields that describe this node's data.
         identities: stores the peers' data IDs.
+        histories: compares this member's history with those of its peers.
         roster: returns this node's own member table, at its applied index.
         lead: carries out a membership change if this node is the leader.
         rpcs: further gRPC methods that peers can call.
@@ -75,6 +76,7 @@ class PeerTransport:
         report: Callable[[TransportEvent], None],
         own_hello: peer_pb2.Hello,
         identities: PeerIdentities,
+        histories: Histories,
         roster: Callable[[], peer_pb2.Roster] | None = None,
         lead: Lead | None = None,
         rpcs: Sequence[Rpc] = (),
@@ -94,6 +96,7 @@ class PeerTransport:
             cluster_id=cluster_id,
             ours=own_hello,
             identities=identities,
+            histories=histories,
             cluster_version=cluster_version,
         )
         self._verify_snapshot = verify_snapshot
@@ -106,7 +109,7 @@ class PeerTransport:
             on_removed=lambda source: report(Removed(source)),
             on_newer=lambda: self.set_peers(self._members),
             on_call=lambda: self._streams.redial_now(),
-            on_missed=lambda peer_urls: report(Missed(peer_urls)),
+            histories=histories,
             lead=lead,
             tls=self.client_context,
         )
@@ -121,6 +124,7 @@ class PeerTransport:
             handshake=self._handshake,
             log_once=self._log_once,
             report=report,
+            on_dead=self._call_when_back,
             start=self._start,
             tls=self.client_context,
         )
@@ -175,6 +179,14 @@ class PeerTransport:
                     self._start(self._discovery.ask(link), f"raftkv-call-{peer.name}")
             link.set_peer(peer)
             link.is_unverified = member.ID not in known
+
+    def _call_when_back(self, link: PeerLink) -> None:
+        if is_loopback(host_of(f"http://{link.address.removeprefix('https://')}")):
+            self._start(self._discovery.keep_calling(link), f"raftkv-call-{link.name}")
+
+    def announce(self) -> None:
+        """Send this member's claim to all connected peers, ahead of queued messages."""
+        self._streams.announce(list(self._links.values()))
 
     def _start(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         task = asyncio.create_task(work, name=name)

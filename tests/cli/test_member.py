@@ -21,6 +21,7 @@ from raftkv.cli.exits import Failure
 from raftkv.cli.member import checked_urls, id_of
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
+from raftkv.version import CLUSTER_VERSION
 from tests.cli.conftest import Command, Etcd, Outcome, etcdctl
 from tests.cli.test_differential import normalised
 from tests.cli.test_rpc import listening
@@ -244,9 +245,8 @@ def test_member_replace_finishes_although_its_output_cannot_be_written(cluster: 
 def test_member_replace_removes_nothing_if_there_are_too_many_learners(cluster: LocalCluster, raftkv: Command) -> None:
     endpoints = ",".join(cluster.endpoints.values())
     with connect(endpoints) as kv:
-        wait_until(
-            lambda: b'"clusterVersion":6' in raftkv("--endpoints", endpoints, "member", "list", "-w", "json").out
-        )
+        raised = b'"clusterVersion":%d' % CLUSTER_VERSION
+        wait_until(lambda: raised in raftkv("--endpoints", endpoints, "member", "list", "-w", "json").out)
         learners = [kv.add_member(f"http://127.0.0.1:{port}", learner=True) for port in range(1, 9)]
         before = kv.members()
 

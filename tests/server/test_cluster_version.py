@@ -26,6 +26,10 @@ class Leader:
         self.raft = SimpleNamespace(role=RoleName.LEADER, node_id=1)
         self.members = [SimpleNamespace(ID=1, name="n1")]
         self.stopped = asyncio.get_running_loop().create_future()
+        self.marks = 0
+
+    def mark_term(self) -> None:
+        self.marks += 1
 
     async def submit(self, commands: bytes, _count: int, *, caller: Caller, timeout_s: float) -> None:
         self.version = store_pb2.BatchRequest.FromString(commands).commands[0].raise_version
@@ -49,6 +53,7 @@ async def test_an_upgraded_cluster_keeps_its_version_until_the_time_to_go_back_i
 
     await eventually(lambda: leader.version == CLUSTER_VERSION)
     await running
+    assert leader.marks == 1
 
 
 async def test_a_new_cluster_has_the_highest_version_at_once() -> None:

@@ -41,7 +41,7 @@ def test_without_drills_disk_and_transport_are_not_wrapped() -> None:
     transport = Peers()
     heard: list[TransportEvent] = []
 
-    assert log_files(None) is OS_FILES
+    assert log_files(None, OS_FILES) is OS_FILES
     assert to_peers(None, transport) is transport
     assert from_peers(None, heard.append) == heard.append  # The function itself, without a wrapper.
 

@@ -43,7 +43,7 @@ def restarted(data_dir: DataDir) -> tuple[Membership, list[rpc_pb2.Member], froz
     machine = StateMachine.open(data_dir.state_path)
     wal, found = Wal.open(data_dir.wal_path)
     raft = recover_raft(RaftConfig(node_id=1), wal, found, machine, random.Random(1))
-    machine.apply(found.entries)
+    machine.apply([entry for entry in found.entries if entry.index > machine.applied_index])
     after = raft.membership, machine.members, machine.table.removed
     machine.close(commit=False)
     wal.close()
@@ -77,11 +77,14 @@ async def test_force_new_cluster_takes_effect_only_once(tmp_path: Path) -> None:
     data_dir = data_of(tmp_path / "data", [member(1)], Membership(voters=frozenset({1})))
     await force_new_cluster(ServerConfig(), data_dir, None)
     add = store_pb2.MemberChange(add=member(2))
-    wal, _ = Wal.open(data_dir.wal_path)
+    wal, found = Wal.open(data_dir.wal_path)
     wal.close()
 
     machine = StateMachine.open(data_dir.state_path)
-    machine.apply([Entry(1, 1, EntryKind.MEMBERSHIP, add.SerializeToString(), Membership(voters=frozenset({1, 2})))])
+    both, last = Membership(voters=frozenset({1, 2})), found.entries[-1]
+    machine.apply(
+        [*found.entries, Entry(last.index + 1, last.term, EntryKind.MEMBERSHIP, add.SerializeToString(), both)]
+    )
     machine.close()
     await force_new_cluster(ServerConfig(), data_dir, None)
 

@@ -22,7 +22,7 @@ def told(own: list[str], **flags: Any) -> tuple[tuple[str, ...], tuple[str, ...]
     """The URLs advertised to clients and to peers."""
     config = ServerConfig(name="n1", **flags)
     found = replace(config, reachable_host=find_reachable_host(config, own))
-    assert (found.member_id, found.cluster_id) == (config.member_id, config.cluster_id)
+    assert (found.member_id, found.cluster_id_of_urls) == (config.member_id, config.cluster_id)
     return found.client_urls, found.peer_urls
 
 

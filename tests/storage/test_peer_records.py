@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from raftkv.errors import CorruptionError, PeerDataError
 from raftkv.storage import DataDir, DataMark, Identity, PeerRecords
 from tests.storage.faulty_files import Crash, FaultyFiles
+from tests.support import copy_data_dir
 
 NODE = Path("/var/n1.raftkv")
 KNOWN = DataMark(data_id=7, incarnation=3, run_id=30)
@@ -45,7 +47,7 @@ def test_a_peer_with_the_same_data_is_accepted(mark: DataMark) -> None:
     records = PeerRecords(NODE, files=files)
     records.record_identity(5, mark)
 
-    assert PeerRecords(NODE, files=files).knows(5, mark)
+    assert PeerRecords(NODE, files=files).mark_of(5) == mark
 
 
 @pytest.mark.parametrize(
@@ -66,8 +68,27 @@ def test_a_peer_with_replaced_or_older_data_is_refused(mark: DataMark, says: str
     with pytest.raises(PeerDataError, match=says):
         records.record_identity(5, mark)
 
-    assert records.knows(5, KNOWN)
+    assert records.mark_of(5) == KNOWN
     records.record_identity(6, mark)
+
+
+@pytest.mark.parametrize("starts", [1, 2, 20])
+def test_an_older_copy_is_refused_however_often_it_is_started(tmp_path: Path, starts: int) -> None:
+    def started(path: Path) -> DataDir:
+        with closing(DataDir.open(path, create=Identity(1, 5, "n5"))) as data:
+            return data
+
+    started(tmp_path / "real")
+    copy_data_dir(tmp_path / "real", tmp_path / "copy")
+    records = PeerRecords(tmp_path)
+    records.record_identity(5, started(tmp_path / "real").mark)
+
+    *_, copy = (started(tmp_path / "copy") for _ in range(starts))
+
+    with pytest.raises(PeerDataError, match="older copy"):
+        records.record_identity(5, copy.mark, copy.earlier_run_ids)
+    *_, real = (started(tmp_path / "real") for _ in range(starts))
+    records.record_identity(5, real.mark, real.earlier_run_ids)
 
 
 def test_recorded_peers_survive_a_power_cut_at_any_operation() -> None:
@@ -80,7 +101,7 @@ def test_recorded_peers_survive_a_power_cut_at_any_operation() -> None:
             PeerRecords(NODE, files=files).record_identity(5, later)
         except Crash:
             found = PeerRecords(NODE, files=files.after_crash(random.Random(crash_at)))
-            assert found.knows(5, KNOWN) or found.knows(5, later), f"crash at operation {crash_at}"
+            assert found.mark_of(5) == KNOWN or found.mark_of(5) == later, f"crash at operation {crash_at}"
         else:
             return
     raise AssertionError("the crash never came to the end of it")
@@ -104,7 +125,7 @@ def test_the_urls_of_peers_are_stored_with_their_identities() -> None:
 
     again = PeerRecords(NODE, files=files)
     assert again.urls == {"n2": ["http://10.0.0.2:2380"]}
-    assert again.knows(5, KNOWN)
+    assert again.mark_of(5) == KNOWN
 
 
 def test_a_file_with_very_many_urls_is_read_completely() -> None:
@@ -129,5 +150,5 @@ def test_only_records_of_removed_members_are_deleted() -> None:
 
     assert files.operations == before, "nothing is left to write"
     again = PeerRecords(NODE, files=files)
-    assert again.knows(6, KNOWN)
-    assert not again.knows(5, KNOWN)
+    assert again.mark_of(6) == KNOWN
+    assert again.mark_of(5) is None

@@ -1,21 +1,20 @@
-"""Data that is set aside: it is kept with its reason, until the disk needs the room."""
+"""Data that is set aside: it is kept with its reason, and can be put back."""
 
 from __future__ import annotations
 
 import errno
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
-from raftkv.errors import DataDirError, DiskFullError
+from raftkv.errors import DataDirError, DiskFullError, StorageError
 from raftkv.storage import DataDir, Identity
-from raftkv.storage import set_aside as module
 from raftkv.storage.files import OsFileSystem
 from raftkv.storage.peer_records import DataMark, PeerRecords
-from raftkv.storage.set_aside import list_set_aside, set_aside
+from raftkv.storage.set_aside import list_set_aside, put_back, set_aside
 
 ME = Identity(1, 2, "n1")
+OTHER = Identity(1, 3, "n1")
 
 
 def used(directory: Path) -> Path:
@@ -43,14 +42,39 @@ def test_an_empty_directory_has_nothing_to_set_aside(tmp_path: Path) -> None:
     assert list_set_aside(tmp_path) == []
 
 
-def test_old_copies_are_deleted_when_the_disk_has_no_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    set_aside(used(tmp_path), kind="damaged", reason="first")
-    monkeypatch.setattr(module.shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+def test_data_that_is_put_back_changes_places_with_the_current_data(tmp_path: Path) -> None:
+    kept = set_aside(used(tmp_path), kind="outdated", reason="first")
+    DataDir.open(tmp_path, create=OTHER).close()
 
-    kept = set_aside(used(tmp_path), kind="outdated", reason="second")
+    replaced = put_back(tmp_path, kept)
 
-    assert kept is None
-    assert list_set_aside(tmp_path) == []
+    assert (DataDir.identity_in(tmp_path), DataDir.identity_in(replaced)) == (ME, OTHER)
+    assert [one.path for one in list_set_aside(tmp_path)] == [replaced]
+
+
+@pytest.mark.parametrize("renames", range(6))
+def test_an_interrupted_exchange_of_data_is_completed_by_repeating_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renames: int
+) -> None:
+    kept = set_aside(used(tmp_path), kind="outdated", reason="first")
+    DataDir.open(tmp_path, create=OTHER).close()
+    rename, left = Path.rename, iter(range(renames))
+
+    def rename_or_fail(source: Path, target: Path) -> None:
+        if next(left, None) is None:
+            raise OSError(errno.EIO, "Input/output error")
+        rename(source, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", rename_or_fail)
+        with pytest.raises(StorageError):
+            put_back(tmp_path, kept)
+
+    put_back(tmp_path, kept)
+
+    (replaced,) = list_set_aside(tmp_path)
+    for path, owner in ((tmp_path, ME), (replaced.path, OTHER)):
+        DataDir.open(path, create=owner).close()
 
 
 class FullDisk(OsFileSystem):

@@ -99,7 +99,7 @@ def check(directory: Path, promised: list[tuple[str, int]]) -> Raft:
         assert "installed" in most or machine.applied_index >= INSTALLED_INDEX or stored[b"k%03d" % index], index
     if peer := most.get("peer"):
         marks = (DataMark(7, number, number) for number in (peer, peer + 1))
-        assert any(PeerRecords(data.path).knows(2, mark) for mark in marks)
+        assert PeerRecords(data.path).mark_of(2) in marks
     log.close()
     machine.close()
     data.close()

@@ -17,10 +17,11 @@ from raftkv.raft.messages import HeartbeatRequest, InstallSnapshot, Message
 from raftkv.raft.types import Membership, SnapshotMeta
 from raftkv.transport import PeerTransport, discovery
 from raftkv.transport.discovery import ask_for_roster
-from raftkv.transport.events import Missed, Received, Removed, TransportEvent
+from raftkv.transport.events import Received, Removed, TransportEvent
 from raftkv.transport.link import PeerAddress, PeerLink
 from raftkv.transport.peer_stream import PeerStream
 from tests.support import eventually, free_port
+from tests.transport.histories import OneHistory
 
 CLUSTER = 7
 CHANGE = store_pb2.MemberChange(remove=5)
@@ -42,7 +43,7 @@ class Peer:
         self.roster = peer_pb2.Roster(cluster_id=CLUSTER)
         self.received: list[Message] = []
         self.told_by: list[str] = []
-        self.missed_at: list[tuple[str, ...]] = []
+        self.histories = OneHistory()
         self.forgotten: list[int] = []
         self.refusal: Exception | None = None
         self.transport = PeerTransport(
@@ -52,6 +53,7 @@ class Peer:
             dial_overrides={},
             report=self.hear,
             identities=self,
+            histories=self.histories,
             roster=lambda: self.roster,
             lead=self.lead,
             own_hello=peer_pb2.Hello(data_id=node, incarnation=1, run_id=1),
@@ -64,8 +66,6 @@ class Peer:
                 self.received.extend(messages)
             case Removed(source):
                 self.told_by.append(source)
-            case Missed(peer_urls):
-                self.missed_at.append(peer_urls)
 
     def record_identity(self, hello: peer_pb2.Hello) -> None:
         """Everybody is who he says he is."""
@@ -218,7 +218,7 @@ async def test_an_older_member_table_is_ignored(tmp_path: Path) -> None:
 
         answer = await ask_for_roster(one.url.removeprefix("http://"), old)
 
-        assert answer == one.roster
+        assert (answer.index, answer.table) == (one.roster.index, one.roster.table)
         assert not one.told_by
         assert two.transport.links() == {}
 
@@ -228,7 +228,9 @@ async def test_a_joining_node_gets_the_members_and_another_clusters_node_does_no
         one.applied(5, [one])
         address = one.url.removeprefix("http://")
 
-        assert await ask_for_roster(address, peer_pb2.Roster()) == one.roster
+        roster = await ask_for_roster(address, peer_pb2.Roster())
+
+        assert (roster.cluster_id, roster.index, roster.table, roster.claim.term) == (7, 5, one.roster.table, 1)
         with pytest.raises(PeerError, match="this node is of cluster 7"):
             await ask_for_roster(address, peer_pb2.Roster(cluster_id=8))
         with pytest.raises(PeerError):
@@ -255,16 +257,28 @@ async def test_an_unverified_caller_cannot_remove_a_node(tmp_path: Path) -> None
         assert not one.told_by
 
 
-@pytest.mark.parametrize("removed", [(), (2,)], ids=["it has lost its data", "the other one was removed"])
-async def test_a_lone_node_learns_that_it_has_run_in_a_larger_cluster(tmp_path: Path, removed: tuple[int, ...]) -> None:
+async def test_the_table_of_a_caller_is_checked_for_signs_of_lost_data(tmp_path: Path) -> None:
     async with peers(tmp_path, 1) as (one,):
-        one.applied(1, [one], removed=removed)
-        other = Absent(2).member
-        started = rpc_pb2.Member(ID=1, peerURLs=[one.url], clientURLs=["http://n1:2379"])
+        one.applied(1, [one])
+        roster = told(9, members=[one.member, Absent(2).member])
 
-        await tell(one, told(9, members=[started, other]))
+        await tell(one, roster)
 
-        assert one.missed_at == ([] if removed else [tuple(other.peerURLs)])
+        assert one.histories.callers == [roster]
+
+
+async def test_members_whose_histories_begin_to_differ_disconnect_and_both_report_it(tmp_path: Path) -> None:
+    async with peers(tmp_path, 2) as (one, two):
+        for peer in (one, two):
+            peer.applied(1, [one, two])
+        await eventually(lambda: one.is_connected_with(two))
+
+        two.histories.term = OneHistory.OTHER
+        two.transport.announce()
+
+        await eventually(lambda: one.histories.has_diverged and two.histories.has_diverged)
+        assert not one.is_connected_with(two)
+        assert one.transport.links()[2] == "another history"
 
 
 async def test_a_node_with_a_quorum_verifies_members_named_by_a_caller(
@@ -376,7 +390,7 @@ async def test_an_answer_from_an_unverified_address_stays_unverified(monkeypatch
         on_removed=told_by.append,
         on_newer=lambda: None,
         on_call=lambda: None,
-        on_missed=lambda _: None,
+        histories=OneHistory(),
         lead=None,
     ).ask(link)
 
@@ -396,7 +410,7 @@ async def test_a_node_that_cannot_reach_the_leader_uses_a_newer_table_despite_a_
         on_removed=lambda _: None,
         on_newer=lambda: None,
         on_call=lambda: None,
-        on_missed=lambda _: None,
+        histories=OneHistory(),
         lead=None,
     )
 

@@ -39,6 +39,7 @@ from raftkv.transport.link import FRAME_BYTES_MAX
 from raftkv.transport.snapshot_stream import SNAPSHOT_PATH, send_snapshot
 from raftkv.version import CLUSTER_VERSION
 from tests.support import WAIT_S, eventually, free_port
+from tests.transport.histories import OneHistory
 
 
 @dataclass
@@ -67,6 +68,7 @@ class Peer:
             report=self.hear,
             own_hello=peer_pb2.Hello(data_id=self.node, incarnation=3, run_id=9),
             identities=self,
+            histories=OneHistory(),
             verify_snapshot=lambda _: None,
             cluster_version=lambda: self.cluster_version,
         )

@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftkv.errors import ConfigError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
+from raftkv.errors import ConfigError, DataLostError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
 from raftkv.net.listeners.call import Call
 from raftkv.node import Node
 from raftkv.node.members import Members
@@ -95,6 +95,34 @@ class TieBreakerKeeper:
             if node.raft.role is RoleName.LEADER and self._is_ready():
                 await self._set_wanted(node, members)
             await asyncio.sleep(RETRY_S if self.refusal else LOOK_S)
+
+    async def keep_current(self, node: Node, members: Members, *, may_renew: Callable[[], bool]) -> None:
+        """As the leader, respond to a record of a later term, which shows that members have returned with older data.
+
+        If `may_renew` says that no other member can have continued, create a new record, because nobody could take
+        over with the old one.
+
+        Raises:
+            DataLostError: this member is the only voter, and another member might have taken over.
+        """
+        raft = node.raft
+        while not node.stopped.done():
+            await asyncio.sleep(RETRY_S)
+            record, named, term = node.tie_breaker.content, self._table().tie_breaker, raft.term
+            if record is None or named is None or raft.role is not RoleName.LEADER or record.term <= term:
+                continue
+            try:
+                await node.read(lambda _: None, timeout_s=SET_S)  # A leader that was replaced fails here.
+                if raft.term != term:
+                    continue
+                if may_renew():
+                    await self.set(named.address, node, members, timeout_s=SET_S)
+                    log.warning("created a new tie-breaker record, because the old one has term %d", record.term)
+                elif raft.membership.voters == {raft.node_id}:
+                    why = f"another member has taken over: the tie-breaker record has term {record.term}, not {term}"
+                    raise DataLostError(why, is_final=True)
+            except RequestError as error:
+                log.debug("the tie-breaker record of a later term cannot be replaced yet: %s", error)
 
     async def set(
         self, address: str, node: Node, members: Members, *, timeout_s: float, check: Check | None = None

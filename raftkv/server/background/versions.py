@@ -19,7 +19,7 @@ from raftkv.pb import store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
 from raftkv.state.auth import THE_NODE
-from raftkv.version import CLUSTER_VERSION
+from raftkv.version import CLUSTER_VERSION, ONE_HISTORY
 
 log = logging.getLogger("raftkv.server")
 
@@ -109,6 +109,8 @@ class ClusterVersion:
         return min((known.get(member.ID, 0) for member in self._node.members), default=0)
 
     async def _raise(self, version: int) -> None:
+        if self._present() < ONE_HISTORY <= version:
+            self._node.mark_term()  # Only now do all members record the marks of terms.
         commands = store_pb2.BatchRequest(commands=(store_pb2.Command(raise_version=version),)).SerializeToString()
         try:
             await self._node.submit(commands, 1, caller=THE_NODE, timeout_s=RAISE_S)

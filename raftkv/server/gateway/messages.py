@@ -239,4 +239,5 @@ _WRITE: dict[int, Callable[[Any], str]] = {
     FieldDescriptor.TYPE_BYTES: lambda value: f'"{binascii.b2a_base64(value, newline=False).decode()}"',
     FieldDescriptor.TYPE_INT64: lambda value: f'"{value}"',
     FieldDescriptor.TYPE_UINT64: lambda value: f'"{value}"',
+    FieldDescriptor.TYPE_FIXED64: lambda value: f'"{value}"',
 }

@@ -22,6 +22,7 @@ from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.history_share import HistoryShare
 from raftkv.server.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.server.last_drill import LastDrill
+from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.services.context import Context
 from raftkv.server.services.dispatch import Serve, header
 from raftkv.server.services.watch import WatchService
@@ -38,6 +39,7 @@ class ReportService:
     log_syncs: the durations of the log's syncs.
     voters: plans changes of the voters.
     tie_breaker_refusal: returns why the record in `--tie-breaker` is not in use; empty if unknown.
+    guard: knows which peers were refused for their data.
     """
 
     def __init__(
@@ -53,6 +55,7 @@ class ReportService:
         log_syncs: Durations,
         voters: VoterWatch,
         tie_breaker_refusal: Callable[[], str],
+        guard: LineageGuard,
     ) -> None:
         self._node = node
         self._config = config
@@ -64,6 +67,7 @@ class ReportService:
         self._log_syncs = log_syncs
         self._voters = voters
         self._tie_breaker_refusal = tie_breaker_refusal
+        self._guard = guard
         self._started_at = time.time()
         self._machine_id = machine_id()
         self._disk = disk_of(config.data_dir)
@@ -117,6 +121,8 @@ class ReportService:
             drill=await self._last_drill(),
             tie_breaker=self._tie_breaker(),
             spares=self._spares(),
+            refusals=self._guard.refusals(),
+            held=self._guard.held,
             # Read the clock last, because the caller compares this time with the arrival of the response.
             clock=time.time(),
         )

@@ -8,6 +8,7 @@ certain order must wait for each response before it sends the next operation.
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Coroutine, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
@@ -134,6 +135,7 @@ class StoreService:
         """Open a client session, in which a write is applied only once, even if the client sends it several times."""
         if self._sends_away:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
+        request.salt = secrets.randbits(64)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 
     async def _put_all(self, request: store_pb2.BatchRequest, context: Context) -> list[bytes]:

@@ -51,7 +51,7 @@ def open_record(text: str, *, cluster_id: int, record_id: int, credentials: Cred
     Args:
         text: address of the record, as in `--tie-breaker`.
         cluster_id: ID of this cluster.
-        record_id: chosen at random for each new record.
+        record_id: chosen at random for each new record; 0 to look for the records of a cluster that does not run.
         credentials: login and certificates for a record in another cluster.
 
     Raises:
@@ -66,7 +66,7 @@ def open_record(text: str, *, cluster_id: int, record_id: int, credentials: Cred
             place = EtcdKey(
                 address.endpoints,
                 key,
-                own_cluster_id=cluster_id,
+                own_cluster_id=cluster_id if record_id else 0,
                 tls=credentials.tls,
                 login_file=credentials.login_file,
             )

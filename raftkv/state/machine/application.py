@@ -27,7 +27,7 @@ from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowances
-from raftkv.version import LONG_KEYS, SELF_REPAIR
+from raftkv.version import LONG_KEYS, ONE_HISTORY, SELF_REPAIR
 
 _parse_batch = store_pb2.CommandBatch.FromString
 OPERATIONS_PER_STEP = 500
@@ -56,18 +56,24 @@ class Application:
         identifies the node that needs responses to its commands. If this node has proposed the commands in the log
         entry, and they were not applied before, return their responses; otherwise return None.
         """
-        membership = self.records.applied.membership
+        records = self.records
+        membership = records.applied.membership
         batch = None
+        if entry.term != records.applied.term or entry.kind is EntryKind.NOOP:
+            records.lineage = records.lineage.after((entry,))
         match entry.kind:
             case EntryKind.COMMANDS:
+                revision, users = self._store.revision, records.users
                 batch = yield from self._apply_batch(entry, wanted)
+                if self._store.revision != revision or records.users is not users:
+                    records.write_index = entry.index
             case EntryKind.MEMBERSHIP:
                 membership = self._apply_membership(entry)
             case EntryKind.NOOP:
                 pass
             case _:
                 raise CorruptionError(f"entry {entry} is of kind {entry.kind}, which this raftkv does not know")
-        self.records.applied = SnapshotMeta(entry.index, entry.term, membership)
+        records.applied = SnapshotMeta(entry.index, entry.term, membership)
         return batch
 
     def _apply_batch(self, entry: Entry, wanted: tuple[int, int] | None) -> Steps[AppliedBatch | None]:
@@ -170,7 +176,7 @@ class Application:
             case "member_update":
                 return self._answer_members(updated(self.records.table, command.member_update))
             case "open_session":
-                return self._open_session(caller)
+                return self._open_session(caller, command.open_session)
             case "alarm":
                 return self._change_alarms(store, command.alarm)
             case "settings":
@@ -232,9 +238,10 @@ class Application:
         sessions.keep(session, command, answer)
         return answer
 
-    def _open_session(self, caller: Caller) -> Answer:
+    def _open_session(self, caller: Caller, request: store_pb2.OpenSessionRequest) -> Answer:
         user = caller.user if self.records.users.is_on else ""
-        session = self.records.sessions.open(self._store.leases.clock_ms, user=user)
+        salt = request.salt if self.records.version >= ONE_HISTORY else 0
+        session = self.records.sessions.open(self._store.leases.clock_ms, user=user, salt=salt)
         if isinstance(session, RequestError):
             return session
         header = rpc_pb2.ResponseHeader(revision=self._store.revision)

@@ -4,6 +4,8 @@
     "version"         cluster version, if it is not 1
     "cluster"         cluster ID
     "applied"         SnapshotMeta: applied index and term, and the membership at that point
+    "lineage"         the terms of the applied entries (`raftkv.lineage`)
+    "lineage-at"      applied index up to which "lineage" was kept, and the index of the last write
     "members"         MemberTable
     "alarms"          active alarms (`alarms`)
     "settings"        cluster settings (`settings`), if any were set
@@ -23,6 +25,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from raftkv.errors import CorruptionError, DataDirError
+from raftkv.lineage import Lineage
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import Membership, SnapshotMeta
 from raftkv.state.auth.tokens import Tokens
@@ -58,11 +61,14 @@ _FORMAT_KEY = b"format"
 VERSION_KEY = b"version"
 _CLUSTER_KEY = b"cluster"
 _APPLIED_KEY = b"applied"
+_LINEAGE_KEY = b"lineage"
+_LINEAGE_AT_KEY = b"lineage-at"
 _MEMBERS_KEY = b"members"
 _ORIGIN_PREFIX = b"origin/"
 _SESSIONS_KEY = b"sessions"
 _SESSION_PREFIX = b"session/"
 _U64 = struct.Struct(">Q")
+_LINEAGE_AT = struct.Struct(">QQ")
 
 
 @dataclass(slots=True)
@@ -81,6 +87,12 @@ class Records:
     tokens: Tokens = field(default_factory=Tokens)
     settings: ClusterSettings = field(default_factory=ClusterSettings)
     """The cluster settings: this object is never modified, only replaced."""
+    lineage: Lineage = field(default_factory=Lineage)
+    """The terms of the applied entries. Members that were upgraded at different times know different parts of it."""
+    write_index: int = 0
+    """Index of the last entry that changed keys or users. If an earlier release has applied entries, the last of them
+    counts as a write.
+    """
 
     def clock_view(self, leases: Leases) -> ClockView:
         """Return the current time of the replicated clock, and whether the clock must advance because of leases,
@@ -117,7 +129,7 @@ def load(store: Store) -> Records | None:
     check_version(version, place=store.environment.path)
     try:
         cluster_id = _number(_need(store, _CLUSTER_KEY))
-        return Records(
+        records = Records(
             cluster_id=cluster_id,
             applied=decode_snapshot_meta(_need(store, _APPLIED_KEY)),
             table=MemberTable.decode(_need(store, _MEMBERS_KEY)),
@@ -141,8 +153,20 @@ def load(store: Store) -> Records | None:
             tokens=load_tokens(store),
             settings=settings.load(store),
         )
-    except ValueError as error:
+        _load_lineage(store, records)
+    except (ValueError, struct.error) as error:
         raise CorruptionError(f"{store.environment.path}: {error}") from error
+    return records
+
+
+def _load_lineage(store: Store, records: Records) -> None:
+    """Read the lineage. Entries that an earlier release has applied are missing from it, and become an unknown part."""
+    numbers = [number for (number,) in _U64.iter_unpack(store.meta(_LINEAGE_KEY) or b"")]
+    known_to, records.write_index = _LINEAGE_AT.unpack(store.meta(_LINEAGE_AT_KEY) or bytes(_LINEAGE_AT.size))
+    applied = records.applied
+    records.lineage = Lineage.of(numbers).after_gap(known_to, applied.index, applied.term)
+    if known_to < applied.index and (store.revision > 1 or records.users.revision > UserTable().revision):
+        records.write_index = applied.index
 
 
 def version_in(record: bytes | None) -> int:
@@ -193,7 +217,9 @@ def write_new_identity(store: Store, cluster_id: int, table: MemberTable, member
     delete_tokens(store)
     settings.delete(store)
     applied = SnapshotMeta(found.applied.index, found.applied.term, membership)
-    write_new(store, Records(cluster_id, applied, table, Origins(), Sessions(cluster_id), version=found.version))
+    records = Records(cluster_id, applied, table, Origins(), Sessions(cluster_id), version=found.version)
+    records.lineage, records.write_index = found.lineage, found.write_index
+    write_new(store, records)
     alarms.write(store, ())
     return applied
 
@@ -203,6 +229,10 @@ def write_changed(store: Store, records: Records) -> None:
     origins, sessions and tokens.
     """
     store.put_meta(_APPLIED_KEY, encode_snapshot_meta(records.applied))
+    store.put_meta(_LINEAGE_AT_KEY, _LINEAGE_AT.pack(records.applied.index, records.write_index))
+    lineage = struct.pack(f">{3 * len(records.lineage.terms)}Q", *records.lineage.numbers())
+    if lineage != store.meta(_LINEAGE_KEY):
+        store.put_meta(_LINEAGE_KEY, lineage)
     for origin, record in records.origins.take_changed():
         store.put_meta(_ORIGIN_PREFIX + _U64.pack(origin), record.encode())
     store.put_meta(_SESSIONS_KEY, _U64.pack(records.sessions.opened))

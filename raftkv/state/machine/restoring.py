@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.snapshot import read_seal
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.environment import DATA_FILE
+from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.offline_summary import Summary, summarize
 from raftkv.state.mvcc.store import Store
@@ -86,7 +88,7 @@ def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 
     """
     store = Store(state, map_bytes=StoreLimits().map_bytes)
     try:
-        cluster_id = _new_cluster_id(records.load(store), bootstrap)
+        cluster_id = _new_cluster_id(store, bootstrap, bump_revision)
         table = MemberTable(tuple(bootstrap.members), bootstrap.removed)
         records.write_new_identity(store, cluster_id, table, bootstrap.membership)
         if bump_revision:
@@ -99,19 +101,19 @@ def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 
     return cluster_id
 
 
-def _new_cluster_id(old: records.Records | None, bootstrap: Bootstrap) -> int:
-    """Return a cluster ID that differs from the old cluster's ID, so that the members of the two clusters cannot
-    connect to each other.
+def _new_cluster_id(store: Store, bootstrap: Bootstrap, bump_revision: int) -> int:
+    """Return a cluster ID that only members with the same first state share.
 
-    A member's ID is computed from its peer URLs and from the cluster token. A cluster ID is computed from the IDs of
-    the cluster's members. If the old and the new cluster share a member ID, the cluster ID in `bootstrap` might
-    therefore be the ID of the old cluster. In this case, the new cluster ID is computed from both the ID in `bootstrap`
-    and the snapshot. All members that are restored from the same snapshot therefore get the same cluster ID.
+    The members of a cluster are restored by separate commands, so their ID is computed from the flags and from the
+    content of the snapshot. A single member needs to agree with nobody, and gets a random ID.
     """
-    if old is None or not any(old.table.has_had(member.ID) for member in bootstrap.members):
-        return bootstrap.cluster_id
-    ids = f"{bootstrap.cluster_id:x} restored from {old.cluster_id:x} at {old.applied.index} {old.applied.term}"
-    return int.from_bytes(hashlib.sha256(ids.encode()).digest()[:8], "big") or 1
+    old = records.load(store)
+    if old is None or len(bootstrap.members) == 1:
+        return secrets.randbits(64) or 1
+    applied, mark = old.applied, old.lineage.term_at(old.applied.index).mark
+    content = hash_now(store, 0).hash
+    first = (bootstrap.cluster_id, old.cluster_id, applied.index, applied.term, mark, content, bump_revision)
+    return int.from_bytes(hashlib.sha256(repr(first).encode()).digest()[:8], "big") or 1
 
 
 def _copy(source: Path, target: Path, size: int) -> None:

@@ -217,17 +217,18 @@ class Sessions:
     def __len__(self) -> int:
         return self._count
 
-    def open(self, now_ms: int, *, user: str = "") -> int | RequestError:
+    def open(self, now_ms: int, *, user: str = "", salt: int = 0) -> int | RequestError:
         """Open a session for a client, and return the session's ID, which is unique in this cluster.
 
         Args:
             now_ms: current time of the replicated clock.
             user: name of the session's owner; empty without a login.
+            salt: a random number, so that another history of this cluster does not give a client the same ID.
         """
         if self._count >= SESSIONS_MAX and not self._forget_idle():
             return ResourceExhausted(TOO_MANY_SESSIONS)
         self.opened += 1
-        name = f"{self._cluster_id:x}/{self.opened}".encode()
+        name = f"{self._cluster_id:x}/{self.opened}".encode() + (b"/%x" % salt if salt else b"")
         session_id = int.from_bytes(hashlib.sha256(name).digest()[:7], "big") or 1
         session = self._sessions[session_id] = Session(now_ms, user=user)
         self._by_use.setdefault(now_ms, {})[session_id] = session

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import lmdb
 
-from raftkv.disk import disk_errors, sync_directory
+from raftkv.disk import PinnedDirectory, disk_errors, sync_directory
 from raftkv.durations import Durations
 from raftkv.errors import CorruptionError, DataDirError, DiskFullError, RequestError
 from raftkv.pb import rpc_pb2
@@ -85,6 +85,7 @@ class StateMachine:
         self._path = path
         self._limits = limits
         self._store = Store(path, map_bytes=limits.map_bytes)
+        self._directory = PinnedDirectory(path)
         self._judge = ReadJudge(self._store, lambda: self._records.users)
         self.leases = LeaseReads(self._store, check=self._judge.check_leases)
         """Answers requests about leases."""
@@ -676,6 +677,7 @@ class StateMachine:
 
     def _swap_in(self) -> None:
         self._store.close()
+        self._directory.check()
         snapshot.swap_in(self._path)
         self._store.reopen()
         self._unflushed.clear()

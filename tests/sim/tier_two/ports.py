@@ -64,6 +64,14 @@ class VirtualLog:
             self._timer.cancel()
             self._timer = self._loop.call_later(self._delay() / 1e6, self._work)
 
+    def end(self) -> None:
+        """Write everything that is queued, and close the log."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._queue.finish()
+        while self._queue.work():
+            pass
+
     def _begin(self) -> None:
         if self._timer is None:
             now = self._since = self._loop.time()
@@ -110,15 +118,17 @@ class VirtualRecord:
 class VirtualApplier:
     """The apply thread. `looked_at` is called after each job."""
 
+    idle_wait = IDLE_WAIT
+
     def __init__(self, queue: ApplyQueue, delay: Callable[[], int], looked_at: Callable[[], None]) -> None:
         self._queue = queue
         self._delay = delay
         self._looked_at = looked_at
         self._loop = asyncio.get_running_loop()
-        self._is_busy = False
+        self._is_busy = self._has_ended = False
         self._jobs_begun = 0
         self._commit = ExitStack()
-        self._idle_timer = self._loop.call_later(IDLE_WAIT / 1e6, self._keep_house)
+        self._idle_timer = self._loop.call_later(self.idle_wait / 1e6, self._keep_house)
         queue.pause()
 
     @property
@@ -145,6 +155,18 @@ class VirtualApplier:
         self._queue.call(job, done, is_short=is_short, is_local=is_local)
         self._begin()
 
+    def end(self) -> None:
+        """Run all queued jobs, and close the state machine."""
+        self._has_ended = True
+        self._idle_timer.cancel()
+        self._commit.close()
+        if not self._is_busy:
+            self._queue.resume()
+        self._is_busy = True
+        self._queue.finish()
+        while self._queue.work(wait_s=0.0):
+            pass
+
     def _look(self) -> None:
         if self._queue.backlog:
             self._begin()
@@ -159,6 +181,8 @@ class VirtualApplier:
             self._loop.call_later(self._delay() / 1e6, self._work)
 
     def _work(self) -> None:
+        if self._has_ended:
+            return
         self._is_busy = False
         self._commit.close()
         is_open = self._queue.work(wait_s=0.0)
@@ -176,4 +200,4 @@ class VirtualApplier:
                 return
             self._queue.pause()
             self._loop.call_later(self._delay() / 1e6, self._look)  # After the event loop has passed on the held jobs.
-        self._idle_timer = self._loop.call_later(IDLE_WAIT / 1e6, self._keep_house)
+        self._idle_timer = self._loop.call_later(self.idle_wait / 1e6, self._keep_house)

@@ -1,0 +1,281 @@
+"""Compares this member's history with that of each peer, and decides which of them stops if the histories differ.
+
+`raftkv.lineage` explains how histories are compared. Members with different histories are never connected. Each of
+them decides by the same rules, in this order:
+
+1. If one member has all writes of the other one and further writes, the other one is outdated, and stops.
+2. If the peer's cluster serves, and this member cannot have a quorum without the peers that differ, it stops.
+3. If both clusters serve, the one with fewer voters stops. With equal numbers, both stop.
+4. Otherwise, this member continues, or waits for its quorum.
+
+A member that stops keeps its data. It tries to copy the data of the other cluster only if this cluster has all its
+writes (`rebuilding`). Rules 1 and 3 stop members that could serve again after a restart, so these stops are final.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import zlib
+from collections.abc import Callable, Collection
+from typing import Final
+
+from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
+from raftkv.lineage import TERMS_MAX, Claim, conflict, contains_writes
+from raftkv.log_once import LogOnce
+from raftkv.node import Node
+from raftkv.node.events import Failed
+from raftkv.pb import peer_pb2, report_pb2
+from raftkv.raft import Raft, RoleName
+from raftkv.raft.quorum import has_quorum
+from raftkv.raft.types import NodeId
+from raftkv.state.machine import MemberTable, StateMachine
+from raftkv.storage import DataDir, DataMark, PeerRecords
+from raftkv.storage.peer_records import PeerUrls, why_outdated
+from raftkv.wire import COUNTER_MAX
+
+log = logging.getLogger("raftkv.server")
+
+ANNOUNCE_S: Final = 1.0
+SERVING_S: Final = 3.0
+"""Time for which a node does not campaign after an unconnected peer has answered that it has a leader."""
+RECENT_TERMS: Final = 16
+"""Number of terms in a claim between connected members, which have compared their whole lineages in the handshake."""
+LOST_DATA: Final = "it has lost its data: this member has run before, in a cluster with others"
+
+
+class LineageGuard:
+    """Implements `raftkv.transport.handshake.PeerIdentities` and `raftkv.transport.handshake.Histories`.
+
+    Args:
+        records: the data with which each peer was last accepted.
+        peer_urls: returns the peer URLs of the other members, which are recorded when a peer connects.
+        is_new: whether this process has created the data directory.
+
+    Attributes:
+        held: why this member must not campaign; empty if it may.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        machine: StateMachine,
+        data_dir: DataDir,
+        records: PeerRecords,
+        *,
+        peer_urls: Callable[[], PeerUrls],
+        is_new: bool,
+    ) -> None:
+        self._node = node
+        self._machine = machine
+        self._data_dir = data_dir
+        self._records = records
+        self._peer_urls = peer_urls
+        self._is_new = is_new
+        self._committed: dict[NodeId, tuple[int, int]] = {}
+        """Term and index of the last committed entry of each peer that has this member's history."""
+        self._serving_until: dict[NodeId, float] = {}
+        """Peers that have a leader but do not connect to this node, which might be a clone of the real member."""
+        self._refusals: dict[NodeId, report_pb2.Refusal] = {}
+        self._diverged: set[NodeId] = set()
+        """Peers that have another history, as far as they themselves have confirmed it."""
+        self._log_once = LogOnce()
+        self.held = ""
+
+    async def run(self, announce: Callable[[], None]) -> None:
+        """Regularly send this member's claim to its peers, and record the cluster's founder in the data directory."""
+        while not self._node.stopped.done():
+            await asyncio.sleep(ANNOUNCE_S)
+            announce()
+            self._require_log()
+            first = self._machine.records.lineage.term_at(1)
+            if first.mark and first != self._data_dir.first_term:
+                await asyncio.to_thread(self._data_dir.record_first_term, first)
+
+    def hold(self, reason: str) -> None:
+        """Keep this member from campaigning until this method is called with an empty reason."""
+        self.held = reason
+        self._require_log()
+
+    def refusals(self) -> list[report_pb2.Refusal]:
+        return [self._refusals[member.ID] for member in self._node.members if member.ID in self._refusals]
+
+    # The data of peers ------------------------------------------------------------------------------------------------
+
+    def record_identity(self, hello: peer_pb2.Hello) -> None:
+        """Record the data of a peer. Raises PeerDataError if the peer has lost data. Runs on another thread."""
+        try:
+            self._records.record_identity(hello.sender, _mark_of(hello), hello.earlier_run_ids)
+            self._records.record_urls(self._peer_urls())
+        except StorageError as error:
+            self._node.inbox.post(Failed(error))
+            raise PeerError("this node's disk has failed") from error
+
+    def forget(self, members: Collection[NodeId]) -> None:
+        """Delete the records of removed members. Runs on another thread."""
+        try:
+            self._records.forget(members)
+        except StorageError as error:
+            self._node.inbox.post(Failed(error))
+
+    def introduce(self, hello: peer_pb2.Hello) -> None:
+        hello.claim.CopyFrom(self.claim())
+        if (known := self._records.mark_of(hello.receiver)) is not None:
+            hello.receiver_data.CopyFrom(
+                peer_pb2.DataMark(data_id=known.data_id, incarnation=known.incarnation, run_id=known.run_id)
+            )
+
+    def is_known(self, hello: peer_pb2.Hello) -> bool:
+        known = self._records.mark_of(hello.sender)
+        return known is not None and known.data_id == hello.data_id
+
+    def check(self, hello: peer_pb2.Hello) -> str:
+        why = self.conflict(hello.claim) if hello.HasField("claim") else ""
+        known = self._records.mark_of(hello.sender)
+        outdated = why_outdated(known, _mark_of(hello), hello.earlier_run_ids) if known else ""
+        if outdated and not why and hello.HasField("receiver_data"):
+            own = self._data_dir
+            if why_outdated(_mark_of(hello.receiver_data), own.mark, own.earlier_run_ids):
+                why = "each of them has met the other with other data"
+        if not (why or outdated) and known != _mark_of(hello) and self._has_lost_acknowledged(hello):
+            outdated = "it has an older copy of its data, without entries that it has acknowledged"
+        if why or outdated:
+            refusal = report_pb2.Refusal(member=hello.sender, reason=why or outdated, has_diverged=bool(why))
+            self._refusals[hello.sender] = refusal
+        if outdated and not why:
+            raise PeerDataError(outdated)
+        return why
+
+    def _has_lost_acknowledged(self, hello: peer_pb2.Hello) -> bool:
+        """Whether a restarted follower lacks entries that it has acknowledged to this leader. Its record does not show
+        this if the copy of its data was made while it ran.
+        """
+        raft, claim = self._node.raft, Claim.of(hello.claim)
+        follower = raft.status().followers.get(hello.sender)
+        if follower is None or not hello.HasField("claim") or claim.term > raft.term:
+            return False
+        index = follower.match_index
+        ours, theirs = self._own().lineage.term_at(index).number, claim.lineage.term_at(index).number
+        return claim.last_index < index or (ours != theirs and bool(ours and theirs))
+
+    # The histories of peers -------------------------------------------------------------------------------------------
+
+    def claim(self, *, is_short: bool = False) -> peer_pb2.Claim:
+        return self._own(RECENT_TERMS if is_short else TERMS_MAX).message()
+
+    def conflict(self, claim: peer_pb2.Claim) -> str:
+        own, other = self._own(), Claim.of(claim)
+        checksum = _checksum(self._node.raft, other.commit_index) if other.commit_index <= own.firm_index(other) else 0
+        # A leader that was resumed from a snapshot of its memory has the same mark, but writes other entries.
+        differs = checksum and other.commit_checksum and checksum != other.commit_checksum
+        return conflict(own, other) or (f"their committed entries {other.commit_index} differ" if differs else "")
+
+    def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
+        self._refusals.pop(peer, None)
+        self._diverged.discard(peer)
+        self._serving_until.pop(peer, None)
+        if claim is not None:
+            term = Claim.of(claim).lineage.term_at(claim.commit_index).number
+            self._committed[peer] = (term, claim.commit_index)
+        self._require_log()
+
+    def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+        if claim.is_serving:
+            self._serving_until[peer] = asyncio.get_running_loop().time() + SERVING_S
+            self._require_log()
+
+    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
+        self._refusals[peer] = report_pb2.Refusal(member=peer, reason=why, has_diverged=True)
+        self._diverged.add(peer)
+        self._committed.pop(peer, None)
+        self._require_log()
+        self._decide(self._node.name_of(peer), Claim.of(claim), why, ())
+
+    def missed(self, roster: peer_pb2.Roster) -> None:
+        """Stop if an unverified caller lists a started member at this node's address, and this node cannot be that
+        member.
+
+        Everybody who can connect to the peer port can send such a table. It therefore only counts for a node that has
+        no peer to ask: a new node that has had no leader, or the only voter.
+        """
+        node, raft = self._node, self._node.raft
+        table = MemberTable.of(roster.table)
+        own_urls = {url for one in node.members if raft.node_id == one.ID for url in one.peerURLs}
+        listed = [one for one in table.members if not own_urls.isdisjoint(one.peerURLs)]
+        urls = [url for one in table.members if one not in listed for url in one.peerURLs]
+        if not (urls and any(one.clientURLs for one in listed)) or any(one.ID in node.removed for one in table.members):
+            return
+        own, other, is_alone = self._own(), Claim.of(roster.claim), len(node.members) == 1
+        is_empty = self._is_new and not own.write_index
+        if roster.cluster_id != node.cluster_id:  # The ID does not follow from the flags, for example after a restore.
+            has_lost_data = is_empty and is_alone and table.has_had(raft.node_id)
+        elif is_empty and (is_alone or not node.leader_changes):
+            has_lost_data = True
+        elif raft.membership.voters != {raft.node_id}:
+            return
+        elif why := self.conflict(roster.claim):
+            self._decide(", ".join(urls), other, why, urls)
+            return
+        else:
+            has_lost_data = other.commit_index > own.last_index
+        if has_lost_data:
+            self._stop(DataLostError(f"{self._data_dir.path}: {LOST_DATA}", peer_urls=urls, is_final=True))
+
+    def _decide(self, name: str, other: Claim, why: str, peer_urls: Collection[str]) -> None:
+        """Apply the rules in this module's docstring."""
+        own, membership = self._own(), self._node.raft.membership
+        text = f"this member and {name} have different histories: {why}"
+        is_outdated = _is_ahead(other, own)
+        is_smaller = own.is_serving and other.is_serving and own.voters <= other.voters
+        is_minority = other.is_serving and not has_quorum(membership, set(membership.members) - self._diverged)
+        if is_outdated or ((is_smaller or is_minority) and not _is_ahead(own, other)):
+            text = f"{self._data_dir.path}: {text}"
+            self._stop(DivergedError(text, peer_urls=peer_urls, is_final=is_outdated or is_smaller))
+        else:
+            self._log_once(log, text, "they exchange no data; raftkv doctor says what to do")
+
+    def _stop(self, error: DataLostError) -> None:
+        self._node.inbox.post(Failed(error))
+
+    def _require_log(self) -> None:
+        known = [position for peer, position in self._committed.items() if peer not in self._node.removed]
+        is_held = self.held or max(self._serving_until.values(), default=0.0) > asyncio.get_running_loop().time()
+        self._node.require_log(*((COUNTER_MAX, COUNTER_MAX) if is_held else max(known, default=(0, 0))))
+
+    def _own(self, terms_max: int = TERMS_MAX) -> Claim:
+        raft = self._node.raft
+        # The apply thread changes the records, and sets the applied index last.
+        records = self._machine.records
+        applied_index = records.applied.index
+        lineage, write_index = records.lineage, records.write_index
+        base_index = raft.first_index - 1  # Beyond the applied index while a snapshot is being installed.
+        lineage = lineage.after_gap(applied_index, base_index, raft.term_at(base_index) or 0)
+        # If a term begins with a membership, its mark is in the second entry.
+        starts = [start.index + step for start in raft.term_starts(applied_index) for step in (0, 1)]
+        entries = [raft.entry(index) for index in starts if index <= raft.last_index]
+        return Claim(
+            lineage=lineage.after(entries).shortened(terms_max),
+            term=raft.term,
+            last_index=raft.last_index,
+            commit_index=raft.commit_index,
+            commit_checksum=_checksum(raft, raft.commit_index),
+            write_index=write_index,
+            write_index_max=write_index if applied_index >= raft.commit_index else raft.commit_index,
+            is_leader=raft.role is RoleName.LEADER,
+            is_serving=bool(raft.leader),
+            voters=len(raft.membership.voters),
+        )
+
+
+def _is_ahead(one: Claim, other: Claim) -> bool:
+    """Whether `one` has all writes of `other`, and further writes."""
+    return one.write_index > other.write_index_max and contains_writes(one, other, needs_marks=True)
+
+
+def _checksum(raft: Raft, index: int) -> int:
+    """Return a checksum of a log entry; 0 if the log does not contain the entry."""
+    return zlib.crc32(raft.entry(index).data) if raft.first_index <= index <= raft.last_index else 0
+
+
+def _mark_of(message: peer_pb2.Hello | peer_pb2.DataMark) -> DataMark:
+    return DataMark(message.data_id, message.incarnation, message.run_id)

@@ -1,0 +1,78 @@
+"""Reads which history a stopped member has, as far as its data can still be read."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from raftkv.errors import CorruptionError, DataLostError
+from raftkv.lineage import Claim, Lineage, Term
+from raftkv.pb import rpc_pb2
+from raftkv.raft.types import EntryKind
+from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.environment import DATA_FILE
+from raftkv.storage import OS_FILES, DataDir, Identity
+from raftkv.storage.recovery import LogState, replay
+
+
+@dataclass(slots=True)
+class StoredData:
+    """The readable part of a member's data.
+
+    Attributes:
+        identity: the owner of the data; None if it is unknown.
+        claim: the committed history. If the database is damaged, the last committed entry counts as a write.
+        members: the member table; empty if the database is damaged.
+        revision: the revision of the database, without the last writes in the log; 0 if the database is damaged.
+        last_term: the term of the last entry in the log.
+    """
+
+    identity: Identity | None = None
+    claim: Claim = field(default_factory=Claim)
+    members: list[rpc_pb2.Member] = field(default_factory=list)
+    revision: int = 0
+    last_term: int = 0
+
+
+def read_stored_data(data_dir: Path) -> StoredData:
+    """Read a data directory that the caller has locked. Damaged and missing parts are left out.
+
+    Raises:
+        StorageError: the disk failed, or the data has a newer format.
+    """
+    found = StoredData()
+    first_term: Term | None = None
+    with suppress(DataLostError):
+        found.identity, first_term = DataDir.identity_in(data_dir), DataDir.first_term_in(data_dir)
+    # The first term alone shows the cluster's founder.
+    lineage = Lineage(() if first_term is None else (first_term,))
+    applied_index = write_index = 0 if first_term is None else 1
+    has_state = False
+    if (data_dir / "state" / DATA_FILE).exists():
+        with suppress(CorruptionError), closing(StateMachine.open(data_dir / "state")) as machine:
+            lineage, write_index = machine.records.lineage, machine.records.write_index
+            applied_index, found.members, found.revision = machine.applied_index, machine.members, machine.revision
+            has_state = True
+    log = _read_log(data_dir / "wal")
+    commit_index = max(applied_index, log.base.index, min(log.hard_state.commit_index, log.last_index))
+    committed = [entry for entry in log.entries if applied_index < entry.index <= commit_index]
+    lineage = lineage.after_gap(applied_index, log.base.index, log.base.term).after(committed)
+    writes = [entry.index for entry in committed if entry.kind is EntryKind.COMMANDS]
+    is_complete = has_state and applied_index >= log.base.index
+    found.last_term = max(log.last_term, lineage.term_at(commit_index).number)
+    found.claim = Claim(
+        lineage=lineage,
+        last_index=max(commit_index, log.last_index),
+        commit_index=commit_index,
+        write_index=write_index,
+        write_index_max=max(writes, default=write_index) if is_complete else commit_index,
+    )
+    return found
+
+
+def _read_log(path: Path) -> LogState:
+    with suppress(CorruptionError):
+        if path.is_dir() and (found := replay(OS_FILES, path)) is not None:
+            return found.state
+    return LogState()

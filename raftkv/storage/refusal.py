@@ -1,0 +1,45 @@
+"""Records in a data directory that its data must not be used again, so that a restart does not undo a refusal."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final
+
+from raftkv.disk import disk_errors, sync_directory
+from raftkv.errors import DataLostError, DivergedError
+from raftkv.storage.data_dir import DataDir
+from raftkv.storage.files import replace_file
+
+REFUSAL_FILE: Final = "refused.json"
+
+
+def record_refusal(data_dir: DataDir, error: DataLostError) -> None:
+    """Durably record the error that has stopped the member."""
+    fields = {"reason": str(error), "diverged": isinstance(error, DivergedError), "peer_urls": list(error.peer_urls)}
+    with disk_errors(data_dir.path / REFUSAL_FILE):
+        replace_file(
+            data_dir.files, data_dir.path, f".{REFUSAL_FILE}.tmp", REFUSAL_FILE, json.dumps(fields, indent=2).encode()
+        )
+
+
+def recorded_refusal(data_dir: Path) -> DataLostError | None:
+    """Return the recorded error; None if the data was never refused. A damaged record is still a refusal."""
+    file = data_dir / REFUSAL_FILE
+    with disk_errors(file):
+        if not file.exists():
+            return None
+        data = file.read_bytes()
+    try:
+        fields = json.loads(data)
+        kind = DivergedError if fields["diverged"] else DataLostError
+        return kind(str(fields["reason"]), peer_urls=[str(url) for url in fields["peer_urls"]])
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return DivergedError(f"{data_dir}: this data was refused, and {REFUSAL_FILE} is damaged")
+
+
+def end_refusal(data_dir: Path) -> None:
+    """Allow the data to be used again, because an operator has made it the data of a new cluster."""
+    with disk_errors(data_dir / REFUSAL_FILE):
+        (data_dir / REFUSAL_FILE).unlink(missing_ok=True)
+        sync_directory(data_dir)

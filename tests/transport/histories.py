@@ -1,0 +1,43 @@
+"""A stand-in for the comparison of histories, for tests of the transport alone."""
+
+from __future__ import annotations
+
+from raftkv.pb import peer_pb2
+
+
+class OneHistory:
+    """All members have the same history, except those whose claim has the term `OTHER`."""
+
+    OTHER = 666
+
+    def __init__(self) -> None:
+        self.term = 1
+        self.has_diverged: list[int] = []
+        self.callers: list[peer_pb2.Roster] = []
+
+    def claim(self, *, is_short: bool = False) -> peer_pb2.Claim:
+        return peer_pb2.Claim(term=self.term)
+
+    def introduce(self, hello: peer_pb2.Hello) -> None:
+        hello.claim.CopyFrom(self.claim())
+
+    def check(self, hello: peer_pb2.Hello) -> str:
+        return self.conflict(hello.claim)
+
+    def is_known(self, hello: peer_pb2.Hello) -> bool:
+        return False
+
+    def conflict(self, claim: peer_pb2.Claim) -> str:
+        return "another history" if (claim.term == self.OTHER) != (self.term == self.OTHER) else ""
+
+    def accepted(self, peer: int, claim: peer_pb2.Claim | None) -> None:
+        pass
+
+    def answered(self, peer: int, claim: peer_pb2.Claim) -> None:
+        pass
+
+    def diverged(self, peer: int, claim: peer_pb2.Claim, why: str) -> None:
+        self.has_diverged.append(peer)
+
+    def missed(self, roster: peer_pb2.Roster) -> None:
+        self.callers.append(roster)
