@@ -44,6 +44,7 @@ COMMANDS = {
     "role": Lazy("role", "role", "Manage roles and their permissions."),
     "cert": Lazy("cert", "cert", "Create and renew certificates for TLS."),
     "snapshot": Lazy("snapshot", "snapshot", "Save, check and restore snapshots."),
+    "data": Lazy("data", "data", "Show the data of a stopped member, set it aside, or put it back."),
     "defrag": Lazy("maintenance", "defrag", "Defragment databases: return free pages to the file system."),
     "alarm": Lazy("maintenance", "alarm", "List and clear alarms."),
     "check": Lazy("check", "check", "Test the performance of the cluster."),

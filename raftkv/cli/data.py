@@ -1,0 +1,143 @@
+"""`raftkv data status|set-aside|put-back`: shows and exchanges the data in the directory of a stopped member."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftkv.cli.exits import Failure, bad_arguments, unsupported_format
+from raftkv.cli.lazy import LazyGroup
+from raftkv.cli.options import settings_of
+
+STATUS_EXAMPLES = "raftkv data status --data-dir n1.raftkv\n"
+SET_ASIDE_EXAMPLES = "raftkv data set-aside --data-dir n1.raftkv\n"
+PUT_BACK_EXAMPLES = "raftkv data put-back --data-dir n1.raftkv 2026-12-24T02-38-11Z-outdated\n"
+
+data = LazyGroup(
+    "data",
+    help="Show the data of a stopped member, set it aside, or put it back.",
+    examples=STATUS_EXAMPLES + SET_ASIDE_EXAMPLES + PUT_BACK_EXAMPLES,
+)
+
+_data_dir: Callable[[Callable[..., None]], Callable[..., None]] = click.option(
+    "--data-dir", required=True, type=Path, metavar="DIR", help="Data directory of a stopped member."
+)
+
+
+@data.subcommand("status", "Show which history a stopped member has.", examples=STATUS_EXAMPLES, extra="server")
+@_data_dir
+def status(ctx: click.Context, data_dir: Path) -> None:
+    """Show the history of the data in DIR, and of all data that was set aside there.
+
+    Members with another founder or cluster ID belong to another cluster. In one cluster, the member with the highest
+    term, and then with the highest index, has written last. After a crash, the revision lacks the last second.
+    """
+    write_out = settings_of(ctx).write_out
+    if write_out not in ("simple", "json"):
+        raise unsupported_format(write_out)
+
+    from raftkv.storage.set_aside import list_set_aside
+
+    with _locked(data_dir):
+        current = _described(data_dir)
+        kept = [
+            {"name": one.path.name, "reason": one.reason, "bytes": one.bytes_on_disk, "data": _described(one.path)}
+            for one in list_set_aside(data_dir)
+        ]
+    if write_out == "json":
+        click.echo(json.dumps({"data": current, "set_aside": kept}))
+        return
+    click.echo(f"{data_dir}\n{_lines(current)}")
+    for one in kept:
+        click.echo(f"set aside: {one['name']}\n{_lines(one['data'], reason=one['reason'])}")
+
+
+@data.subcommand(
+    "set-aside", "Let a stopped member copy the data of the others.", examples=SET_ASIDE_EXAMPLES, extra="server"
+)
+@_data_dir
+def set_aside(ctx: click.Context, data_dir: Path) -> None:
+    """Move the data in DIR to a subdirectory of DIR/set-aside. Nothing is deleted.
+
+    At its next start, the member copies the data of the other members, which must have a quorum.
+    """
+    settings_of(ctx)
+
+    from raftkv.storage.set_aside import set_aside as move
+
+    with _locked(data_dir):
+        kept = move(data_dir, kind="by-hand", reason="raftkv data set-aside")
+    if kept is None:
+        raise Failure(f"{data_dir} holds no data")
+    click.echo(f"the data is kept in {kept}; start the member to copy the data of the others")
+
+
+@data.subcommand("put-back", "Use data again that was set aside.", "[NAME]", examples=PUT_BACK_EXAMPLES, extra="server")
+@_data_dir
+def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> None:
+    """Make the data in DIR/set-aside/NAME the data of this member again, and set the current data aside.
+
+    NAME can be left out if there is only one. To let the cluster continue with this data, stop all members, and start
+    this one with --force-new-cluster.
+    """
+    settings_of(ctx)
+    if len(arguments) > 1:
+        raise bad_arguments("data put-back takes one name")
+
+    from raftkv.storage.set_aside import list_set_aside
+    from raftkv.storage.set_aside import put_back as move
+
+    with _locked(data_dir):
+        kept = [one.path for one in list_set_aside(data_dir)]
+        if not kept:
+            raise Failure(f"no data was set aside in {data_dir}")
+        meant = [path for path in kept if not arguments or path.name == Path(arguments[0]).name]
+        if len(meant) != 1:
+            what = f'"{arguments[0]}" was not set aside' if arguments else "NAME is missing"
+            raise bad_arguments(f"{what}; allowed: {', '.join(path.name for path in kept)}")
+        replaced = move(data_dir, meant[0])
+    click.echo(f"put back {meant[0].name}" + (f"; the former data is kept in {replaced}" if replaced else ""))
+    click.echo("to continue with this data, stop all members, and start this one with --force-new-cluster")
+
+
+@contextmanager
+def _locked(data_dir: Path) -> Iterator[None]:
+    from raftkv.storage import DataDir
+    from raftkv.storage.data_dir import FORMAT_FILE, SET_ASIDE
+
+    if not any((data_dir / name).exists() for name in (FORMAT_FILE, SET_ASIDE, "wal")):
+        raise Failure(f"{data_dir} is not a data directory of raftkv: it has no {FORMAT_FILE}")
+    with DataDir.locked(data_dir):
+        yield
+
+
+def _described(data_dir: Path) -> dict[str, Any] | None:
+    from raftkv.server.stored_data import read_stored_data
+    from raftkv.storage.refusal import recorded_refusal
+
+    found, refusal = read_stored_data(data_dir), recorded_refusal(data_dir)
+    identity, founder = found.identity, found.claim.lineage.founder
+    if identity is None and not found.claim.last_index:
+        return None
+    return {
+        "member": identity and identity.name,
+        "member_id": identity and f"{identity.member_id:x}",
+        "cluster_id": identity and f"{identity.cluster_id:x}",
+        "founder": f"{founder:016x}" if founder else None,
+        "term": found.last_term,
+        "index": found.claim.last_index,
+        "revision": found.revision or None,
+        "refused": refusal and str(refusal),
+    }
+
+
+def _lines(described: Any, reason: object = "") -> str:
+    rows = {**(described or {"data": "none"}), "reason": reason}
+    return "\n".join(
+        f"  {name.replace('_', ' '):<12}{value}" for name, value in rows.items() if value not in (None, "")
+    )
