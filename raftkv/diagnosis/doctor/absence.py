@@ -6,6 +6,7 @@ from shlex import quote
 from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
+from raftkv.diagnosis.doctor.lineage import lineage_remedy
 from raftkv.diagnosis.doctor.spares import is_replaced, next_change
 
 NOT_YET: Final = "not connected yet"
@@ -34,6 +35,8 @@ def remedy(cluster: Cluster, member: Member) -> str:
     """Return advice on how to bring back a missing member."""
     if not member.was_started:
         return f"start the new member {called(member)} {START_NEW}"
+    if mend := lineage_remedy(cluster, member.node):
+        return mend
     if is_replaced(cluster, member.node):
         return f"wait: {next_change(cluster)}"
     if member.answer is None and not member.is_heard:

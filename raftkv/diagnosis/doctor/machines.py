@@ -116,7 +116,7 @@ def _set_aside(report: NodeReport) -> Iterator[Finding]:
             check="set-aside",
             what=f"{report.name} has copied its data from the others, and keeps the former data, of {one.bytes >> 20:,} MiB",
             why=f"{one.reason}; if this happens again, replace the disk",
-            mend=f"on its host: rm -r {quote(one.path)}",
+            mend=f"if no write is missing, on its host: rm -r {quote(one.path)}",
         )
 
 

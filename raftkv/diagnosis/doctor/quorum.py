@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from raftkv.diagnosis.doctor.absence import START_NEW, called, reason, remedy
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.diagnosis.doctor.lineage import lineage_remedy
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
 from raftkv.diagnosis.doctor.tie_breaker import later_record_remedy, unreachable_record, unused_record
 from raftkv.diagnosis.why.explanation import listed
@@ -143,7 +144,7 @@ def _no_quorum(cluster: Cluster) -> Finding:
         level=Level.CRITICAL,
         what=f"there is no quorum: {f'{listed(silent)} of {voters} do not answer' if is_lost else 'nobody leads'}",
         why="nothing is written, and only old data can be read",
-        mend=mend,
+        mend=lineage_remedy(cluster) or mend,
     )
 
 

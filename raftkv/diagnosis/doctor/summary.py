@@ -8,7 +8,7 @@ import re
 from dataclasses import replace
 from typing import Any
 
-from raftkv.diagnosis.doctor import machines, members, practice, quorum, spares, tie_breaker
+from raftkv.diagnosis.doctor import lineage, machines, members, practice, quorum, spares, tie_breaker
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
@@ -45,7 +45,7 @@ def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [
         finding
-        for part in (quorum, tie_breaker, spares, members, machines, practice)
+        for part in (lineage, quorum, tie_breaker, spares, members, machines, practice)
         for finding in part.findings(cluster)
     ]
     if not cluster.has_quorum:

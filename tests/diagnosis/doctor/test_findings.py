@@ -87,6 +87,18 @@ SICK: dict[str, tuple[str, Change, str, Level]] = {
         "n2 has copied its data from the others, and keeps the former data, of 80 MiB",
         Level.WARNING,
     ),
+    "another history": (
+        "lineage",
+        lambda reports: reports["n1"].refusals.add(member=3, reason="term 4 had two leaders", has_diverged=True),
+        "n1 and n3 have different histories: term 4 had two leaders",
+        Level.CRITICAL,
+    ),
+    "refused data": (
+        "lineage",
+        lambda reports: [reports[name].refusals.add(member=3, reason="an older copy") for name in ("n2", "n1")],
+        "n1 refuses the data of n3: an older copy",
+        Level.CRITICAL,
+    ),
     "a full database": (
         "space",
         of_n2("storage", database_bytes_in_use=1900 << 20),
@@ -341,6 +353,20 @@ def test_every_command_that_doctor_suggests_exists() -> None:
 
     assert commands
     assert [what for command in commands for what in follow(command)[1]] == []
+
+
+def test_doctor_does_not_advise_to_continue_alone_beside_a_refused_member() -> None:
+    """The member that answers might be the one whose volume was not mounted."""
+    reports = healthy()
+    without("n2", reports)
+    without("n3", reports)
+    reports["n1"].leader = 0
+    reports["n1"].refusals.add(member=2, reason="two clusters", has_diverged=True)
+
+    found = {one.check: one.mend for one in examine(cluster_of(reports))}
+
+    assert found["quorum"] == found["lineage"]
+    assert "compare them with raftkv data status" in found["quorum"]
 
 
 def test_the_99th_percentile_of_latencies_is_computed_from_histograms() -> None:

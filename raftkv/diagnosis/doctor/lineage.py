@@ -1,0 +1,77 @@
+"""Finds members whose data the others refuse, and an only voter that cannot confirm its data (`raftkv.lineage`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from shlex import quote
+
+from raftkv.diagnosis.doctor.cluster import Cluster
+from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.pb.report_pb2 import NodeReport, Refusal
+from raftkv.raft.types import NodeId
+
+
+def findings(cluster: Cluster) -> Iterator[Finding]:
+    for report, refusal in _refusals(cluster):
+        name = cluster.name_of(refusal.member)
+        if refusal.has_diverged:
+            what = f"{report.name} and {name} have different histories: {refusal.reason}"
+            why = "they exchange no data, and each of them might have writes that the other one lacks"
+        else:
+            what = f"{report.name} refuses the data of {name}: {refusal.reason}"
+            why = f"{name} might have forgotten votes and writes, so it does not vote"
+        yield Finding(check="lineage", level=Level.CRITICAL, what=what, why=why, mend=_mend(cluster, report, refusal))
+    for report in _held(cluster):
+        yield Finding(
+            check="lineage",
+            level=Level.CRITICAL,
+            what=f"{report.name} is the only voter, but does not elect itself: {report.held}",
+            why="its data might be an older copy",
+            mend=_held_mend(report),
+        )
+
+
+def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
+    """Return the advice for a member that is refused, or for any such member. Returns an empty string if there is none.
+
+    This advice replaces that for a missing member, which could have writes that all other members lack.
+    """
+    mends = [_mend(cluster, *found) for found in _refusals(cluster) if node in (None, found[1].member)]
+    mends += [_held_mend(report) for report in _held(cluster) if node in (None, report.header.member_id)]
+    return next(iter(mends), "")
+
+
+def _refusals(cluster: Cluster) -> list[tuple[NodeReport, Refusal]]:
+    """Return one refusal for each refused member, preferably by the leader. Of two members that refuse each other, only
+    one counts as refused.
+    """
+    found: dict[NodeId, tuple[NodeReport, Refusal]] = {}
+    for report in sorted(cluster.reports, key=lambda one: one.header.member_id != cluster.leader):
+        if report.header.member_id not in found:
+            for refusal in report.refusals:
+                found.setdefault(refusal.member, (report, refusal))
+    return list(found.values())
+
+
+def _held(cluster: Cluster) -> list[NodeReport]:
+    return [report for report in cluster.reports if report.held]
+
+
+def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
+    name, other = cluster.name_of(refusal.member), report.name
+    if refusal.has_diverged and cluster.has_quorum:
+        return (
+            f"stop {name}, and look at its data: raftkv data status --data-dir DIR; to continue with the data of {other}: "
+            f"raftkv data set-aside --data-dir DIR, and start {name}; to continue with the data of {name}: stop all "
+            f"members, and start {name} with --force-new-cluster"
+        )
+    if cluster.has_quorum:
+        return f"start {name} again if it is down: it copies the data from the others, or its log says why it cannot"
+    return (
+        f"start the missing members. If the volume of {name} or {other} was not mounted, mount it. Otherwise, stop all members, compare "
+        "them with raftkv data status --data-dir DIR, and start the one with the right data with --force-new-cluster"
+    )
+
+
+def _held_mend(report: NodeReport) -> str:
+    return f"start the other members; if they are lost for good, restart {quote(report.name)} with --force-new-cluster"
