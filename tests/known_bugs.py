@@ -415,7 +415,33 @@ _TIE_BREAKER = {
     ),
 }
 
-KNOWN_BUGS: dict[int, Held] = _LOG | _ELECTION | _READS | _MEMBERSHIP | _SNAPSHOT | _CLIENT | _STORAGE | _TIE_BREAKER
+_HISTORY = {
+    63: Held(
+        "members with different histories serve together",
+        _in(
+            "history",
+            older_copies="members_of_a_pair_whose_committed_logs_differ_do_not_serve_together",
+            restores="a_member_with_another_first_state_is_refused",
+        ),
+    ),
+    64: Held(
+        "a repair destroys the last copy of a write",
+        _in("history", empty_disks="members_keep_their_data_beside_an_empty_cluster_with_the_same_flags"),
+    ),
+    65: Held(
+        "a restart undoes a refusal",
+        _in("history", older_copies="an_older_copy_stays_refused_however_often_it_is_started"),
+    ),
+    66: Held("a message from another history fails an assertion", ("raft/test_other_history.py",)),
+    67: Held(
+        "an older copy elects itself",
+        _in("history", older_copies="a_copy_of_the_only_voter_does_not_serve_if_the_record_has_a_later_term"),
+    ),
+}
+
+KNOWN_BUGS: dict[int, Held] = (
+    _LOG | _ELECTION | _READS | _MEMBERSHIP | _SNAPSHOT | _CLIENT | _STORAGE | _TIE_BREAKER | _HISTORY
+)
 
 
 def main() -> None:

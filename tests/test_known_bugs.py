@@ -11,7 +11,7 @@ import pytest
 from tests.known_bugs import KNOWN_BUGS, TESTS, Held
 from tests.sim.known_bugs import BUGS
 
-COUNT = 62
+COUNT = 67
 
 
 @cache

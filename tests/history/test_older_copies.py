@@ -1,0 +1,146 @@
+"""A member that starts with an older copy of its disk never makes acknowledged writes disappear unnoticed."""
+
+from __future__ import annotations
+
+import pytest
+
+import raftkv
+from tests.server.process import wait_until
+
+
+def test_an_older_copy_stays_refused_however_often_it_is_started(hosts):
+    flags = (*hosts.three, "--auto-rebuild=false")
+    hosts.up((1, 2, 3), *flags)
+    hosts.put(1, "stock", "100")
+    hosts.stop(2)
+    copy = hosts.copy(2)
+    hosts.up(2, *flags)
+    wait_until(lambda: hosts.json("doctor")["healthy"] or hosts.json("doctor")["spare"] == 1)
+    hosts.stop(3)
+    hosts.put(1, "stock", "99")
+    hosts.crash(1, 2)
+    hosts.replace_disk(2, copy)
+    hosts.start(3, *flags)
+
+    for _ in range(3):
+        hosts.start(2, *flags)
+        assert "an older copy of its data" in hosts.nodes[2].refusal()
+
+    assert "--force-new-cluster" in hosts.advice(at=3)[0]
+    hosts.up(1, *flags)
+    hosts.up(2, *hosts.three)
+    assert hosts.get(2, "stock") == "99"
+
+
+def test_members_of_a_pair_whose_committed_logs_differ_do_not_serve_together(hosts):
+    hosts.up((1, 2), *hosts.pair)
+    hosts.put(1, "stock", "100")
+    hosts.wait_for_pair()
+    copy = hosts.copy(2)
+    hosts.put(1, "stock", "99")
+    hosts.put(1, "commit", "is recorded")
+    hosts.crash(1, 2)
+    hosts.replace_disk(2, copy)
+    hosts.up(2, *hosts.pair)
+    for value in "123":
+        hosts.put(2, "other", value)
+
+    hosts.start(1, *hosts.pair)
+
+    assert "different histories" in hosts.nodes[1].refusal()
+    assert not (hosts.disk(1) / "set-aside").exists()
+    assert "n1 have different histories" in hosts.cli("doctor", at=2, code=2).replace("n2 and ", "")
+    hosts.stop(2)
+    hosts.up(1, *hosts.pair, "--force-new-cluster")
+    assert hosts.get(1, "stock") == "99"
+
+
+def test_a_copy_of_the_only_voter_does_not_serve_if_the_record_has_a_later_term(hosts):
+    hosts.up((1, 2), *hosts.pair)
+    hosts.put(1, "stock", "100")
+    hosts.wait_for_pair()
+    hosts.stop(2)
+    hosts.put(1, "alone", "yes")
+    hosts.stop(1)
+    copy = hosts.copy(1)
+    hosts.up((1, 2), *hosts.pair)
+    hosts.wait_for_pair()
+    hosts.crash(1)
+    hosts.put(2, "stock", "99")
+    hosts.crash(2)
+    hosts.replace_disk(1, copy)
+
+    hosts.start(1, *hosts.pair)
+
+    hosts.nodes[1].wait_for("ready to serve")
+    with pytest.raises(raftkv.RequestError):
+        hosts.get(1, "stock", timeout_s=3)
+    assert "start the other members" in hosts.advice(at=1)[0]
+    hosts.up(2, *hosts.pair)
+    assert hosts.get(1, "stock") == "99"
+
+
+@pytest.mark.parametrize("voters", ["1", "3"])
+def test_a_member_copies_the_data_again_after_a_snapshot_of_its_running_machine(hosts, voters):
+    join = ("--join", hosts.client_urls[1])
+    hosts.up(1, "--voters", voters)
+    hosts.up((2, 3), *join)
+    wait_until(lambda: hosts.json("doctor")["voters"] == int(voters))
+    copy = hosts.copy(2)
+    hosts.put(1, "stock", "99")
+    assert hosts.get(2, "stock") == "99"
+    hosts.crash(2)
+    hosts.replace_disk(2, copy)
+
+    hosts.up(2, *join)
+
+    assert hosts.get(2, "stock") == "99"
+    assert hosts.nodes[2].strange_lines == []
+
+
+def test_a_restored_pair_renews_a_record_of_a_later_term(hosts):
+    both = f"{hosts.client_urls[1]},{hosts.client_urls[2]}"
+    hosts.up((1, 2), *hosts.pair)
+    hosts.wait_for_pair()
+    copies = {number: hosts.copy(number) for number in (1, 2)}
+    for _ in range(6):
+        hosts.cli("--endpoints", both, "move-leader")
+    hosts.wait_for_pair()
+    hosts.crash(1, 2)
+    for number, copy in copies.items():
+        hosts.replace_disk(number, copy)
+    hosts.up((1, 2), *hosts.pair)
+
+    hosts.wait_for_pair()
+
+    hosts.crash(2)
+    hosts.put(1, "stock", "98")
+
+
+def test_cold_copies_of_all_members_are_restored_with_the_advised_command(hosts):
+    flags = (*hosts.three, "--auto-rebuild=false")
+    hosts.up((1, 2, 3), *flags)
+    copies = {}
+    for number in (1, 2, 3):
+        hosts.put(number, "copied", str(number))
+        hosts.stop(number)
+        copies[number] = hosts.copy(number)
+        hosts.up(number, *flags)
+        wait_until(lambda: hosts.json("doctor")["spare"] == 1)
+    hosts.stop(1, 2, 3)
+    for number, copy in copies.items():
+        hosts.replace_disk(number, copy)
+
+    hosts.start((1, 2, 3), *flags)
+
+    for number in (1, 2):
+        assert "an older copy of its data" in hosts.nodes[number].refusal()
+    assert all("raftkv data status" in one and "--force-new-cluster" in one for one in hosts.advice(at=3))
+    hosts.stop(3)
+    found = {number: hosts.json("data", "status", "--data-dir", hosts.disk(number))["data"] for number in copies}
+    assert max(found, key=lambda number: (found[number]["term"], found[number]["index"])) == 3
+    hosts.up(3, *flags, "--force-new-cluster")
+    for number in (1, 2):
+        hosts.cli("data", "set-aside", "--data-dir", hosts.disk(number))
+        hosts.up(number, "--join", hosts.client_urls[3])
+        assert hosts.get(number, "copied") == "3"
