@@ -37,6 +37,7 @@ from raftkv.wire import COUNTER_MAX
 log = logging.getLogger("raftkv.server")
 
 ANNOUNCE_S: Final = 1.0
+FOUNDER_LOOK_S: Final = 0.05
 SERVING_S: Final = 3.0
 """Time for which a node does not campaign after an unconnected peer has answered that it has a leader."""
 RECENT_TERMS: Final = 16
@@ -83,14 +84,19 @@ class LineageGuard:
         self.held = ""
 
     async def run(self, announce: Callable[[], None]) -> None:
-        """Regularly send this member's claim to its peers, and record the cluster's founder in the data directory."""
+        """Regularly send this member's claim to its peers."""
         while not self._node.stopped.done():
             await asyncio.sleep(ANNOUNCE_S)
             announce()
             self._require_log()
-            first = self._machine.records.lineage.term_at(1)
-            if first.mark and first != self._data_dir.first_term:
-                await asyncio.to_thread(self._data_dir.record_first_term, first)
+
+    async def record_founder(self) -> None:
+        """Record the cluster's first term outside of the database, so that it is known after the database is damaged."""
+        while not self._machine.records.applied.index:  # noqa: ASYNC110 - the apply thread has no event for this
+            await asyncio.sleep(FOUNDER_LOOK_S)
+        first = self._machine.records.lineage.term_at(1)
+        if first.mark and first != self._data_dir.first_term:
+            await asyncio.to_thread(self._data_dir.record_first_term, first)
 
     def hold(self, reason: str) -> None:
         """Keep this member from campaigning until this method is called with an empty reason."""

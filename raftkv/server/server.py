@@ -297,6 +297,7 @@ class Server:
         )
         self._in_background(publishing, "raftkv-publish")
         self._in_background(guard.run(self._transport.announce), "raftkv-lineage")
+        self._in_background(guard.record_founder(), "raftkv-founder")
         self._in_background(self._watch_directory(), "raftkv-directory")
         if guard.held:
             self._in_background(self._confirm_only_voter(), "raftkv-only-voter")

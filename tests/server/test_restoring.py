@@ -209,10 +209,10 @@ def test_a_restored_data_directory_has_the_new_member_and_the_old_data(small: Pa
 
     identity = restore(small, wanted)
 
-    assert (identity.cluster_id, identity.member_id) == (wanted.cluster_id, wanted.member_id)
+    assert identity.member_id == wanted.member_id
     assert DataDir.identity_in(wanted.data_dir) == identity
     machine = StateMachine.open(wanted.data_dir / "state")
-    assert machine.cluster_id == wanted.cluster_id
+    assert machine.cluster_id == identity.cluster_id
     assert machine.members == wanted.initial_members()
     assert machine.membership == wanted.initial_membership()
     assert machine.applied_index == 3

@@ -18,8 +18,9 @@ from raftkv.lab.drill.faults import move_leader
 from raftkv.lab.drill.lock import KEY
 from raftkv.lab.drill.options import DrillError
 from raftkv.lab.drill.target import discover, require_healthy
-from raftkv.storage.data_dir import FORMAT_FILE
+from raftkv.storage.data_dir import FORMAT_FILE, DataDir
 from tests.lab.drill.conftest import Begin, Run, everything_is_good, last_line, wait_for_line
+from tests.support import wait_for
 
 PATIENCE = ("--max-outage", "60s")
 WAIT_S = 60.0
@@ -163,7 +164,8 @@ def test_a_drill_fails_if_the_killed_node_does_not_restart(begin: Begin, tmp_pat
     flags = ["--auto-rebuild=false"]  # Otherwise the node copies its data from the others.
     with LocalCluster.create(tmp_path / "cluster", proxy=False, with_reaper=True, flags=flags) as cluster:
         cluster.up()
-        for name in cluster.names:  # A running node does not need the file.
+        for name in cluster.names:  # A running node does not need the file, and writes it only until it has a leader.
+            wait_for("first term", lambda name=name: DataDir.first_term_in(cluster.data_path(name)))
             (cluster.data_path(name) / FORMAT_FILE).unlink()
         process = begin(
             "--local", str(cluster.directory), "--fault", "crash", "--fault", "transfer", *PATIENCE, "--json"
