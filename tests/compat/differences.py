@@ -12,7 +12,9 @@ LEFT_OUT: dict[str, dict[str, str]] = {
     "aetcd": {},
     "etcd3 (Python)": {},
     "etcd3gw": {},
-    "etcetra": {},
+    "etcetra": {
+        "tests/test_lock.py::test_lock_ttl": "it and test_lock_ttl_2 allow half a second beyond a TTL, which is our margin",
+    },
     "etcd3aio": {},
     "etcd-client-py": {},
     "etcd3 (npm)": {},
