@@ -316,7 +316,9 @@ class ServerConfig:
         if self.has_data:
             return
         if self.force_new_cluster:
-            raise ConfigError(f"--force-new-cluster: {self.data_dir} has no data; allowed: those of a surviving member")
+            raise ConfigError(
+                f"--force-new-cluster: {self.data_dir} has no data; allowed: the data of a surviving member, also after raftkv data put-back"
+            )
         if self.initial_cluster_state not in ("new", "existing"):
             raise ConfigError(f"--initial-cluster-state: {self.initial_cluster_state!r}; allowed are new, existing")
         if not self.initial_cluster_token:

@@ -34,8 +34,9 @@ _data_dir: Callable[[Callable[..., None]], Callable[..., None]] = click.option(
 def status(ctx: click.Context, data_dir: Path) -> None:
     """Show the history of the data in DIR, and of all data that was set aside there.
 
-    Members with another founder or cluster ID belong to another cluster. In one cluster, the member with the highest
-    term, and then with the highest index, has written last. After a crash, the revision lacks the last second.
+    Members with another founder or cluster ID belong to another cluster. In one cluster, the member whose last
+    write has the highest term, and then the highest index, has the latest data. After a crash, the revision lacks the
+    last second.
     """
     write_out = settings_of(ctx).write_out
     if write_out not in ("simple", "json"):
@@ -68,13 +69,15 @@ def set_aside(ctx: click.Context, data_dir: Path) -> None:
     """
     settings_of(ctx)
 
+    from raftkv.storage.set_aside import BY_HAND
     from raftkv.storage.set_aside import set_aside as move
 
     with _locked(data_dir):
-        kept = move(data_dir, kind="by-hand", reason="raftkv data set-aside")
+        kept = move(data_dir, kind="by-hand", reason=BY_HAND)
     if kept is None:
         raise Failure(f"{data_dir} holds no data")
-    click.echo(f"the data is kept in {kept}; start the member to copy the data of the others")
+    click.echo(f"the data is kept in {kept}")
+    click.echo("start the member to copy the data of the others; if it was removed from their cluster, add --join")
 
 
 @data.subcommand("put-back", "Use data again that was set aside.", "[NAME]", examples=PUT_BACK_EXAMPLES, extra="server")
@@ -131,6 +134,7 @@ def _described(data_dir: Path) -> dict[str, Any] | None:
         "founder": f"{founder:016x}" if founder else None,
         "term": found.last_term,
         "index": found.claim.last_index,
+        "last_write": found.last_write and dict(zip(("term", "index"), found.last_write, strict=True)),
         "revision": found.revision or None,
         "refused": refusal and str(refusal),
     }
@@ -138,6 +142,8 @@ def _described(data_dir: Path) -> dict[str, Any] | None:
 
 def _lines(described: Any, reason: object = "") -> str:
     rows = {**(described or {"data": "none"}), "reason": reason}
+    if write := rows.get("last_write"):
+        rows["last_write"] = f"term {write['term']}, index {write['index']}"
     return "\n".join(
         f"  {name.replace('_', ' '):<12}{value}" for name, value in rows.items() if value not in (None, "")
     )

@@ -67,7 +67,9 @@ class Reports:
         clusters = {one.report.header.cluster_id: one.report.name for one in answers.values()}
         if len(clusters) > 1:
             told = ", ".join(f"{name} is of cluster {cluster:x}" for cluster, name in clusters.items())
-            raise Failure(f"these nodes are of different clusters: {told}")
+            raise Failure(
+                f"these nodes are of different clusters: {told}; restore all members from the same snapshot, or name the endpoints of one cluster"
+            )
         newest = max((one.report for one in answers.values()), key=lambda report: report.applied_index)
         self._members = {member.ID: member for member in newest.members}
         others = [url for node, member in self._members.items() if node not in answers for url in urls_of(member)]

@@ -79,7 +79,10 @@ log = logging.getLogger("raftkv.node")
 
 T = TypeVar("T")
 
-ADD_ANEW = "to use the machine again, add a new member and start it with an empty data directory"
+ADD_ANEW = (
+    "after --force-new-cluster on another member, this data might have writes that the cluster lacks. To use the machine "
+    "again, run raftkv data set-aside, and start it with --join"
+)
 
 
 class Node:

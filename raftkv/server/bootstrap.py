@@ -23,7 +23,7 @@ from pathlib import Path
 from shlex import quote
 
 from raftkv.config import ServerConfig, cluster_id
-from raftkv.errors import ConfigError, DataLostError, PeerError
+from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError
 from raftkv.net.addresses import dial_address, is_tls
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.raft.types import HardState, Membership
@@ -165,6 +165,17 @@ def correct_first_members(config: ServerConfig, data_dir: DataDir) -> Bootstrap 
     return origin.bootstrap
 
 
+def check_owner(config: ServerConfig, identity: Identity, table: MemberTable) -> None:
+    """Raises DataDirError if this node has the name of one member, and the data of another one."""
+    names = {one.name for one in table.members if identity.member_id != one.ID}
+    own = table.member(identity.member_id)
+    if config.name in names - {identity.name, own.name if own else ""}:
+        raise DataDirError(
+            f"{config.data_dir} holds the data of {identity.name}, but --name {config.name} is another member of this "
+            f"cluster; allowed: the volume of {config.name}, or an empty directory"
+        )
+
+
 def warn_of_other_members(config: ServerConfig, identity: Identity, table: MemberTable) -> None:
     """Log a warning if `--initial-cluster` is ignored, and lists neither the first members of the cluster nor the
     current members.
@@ -220,7 +231,7 @@ async def _ask_until_known(config: ServerConfig, tls: ClientContext | None) -> t
     """
     addresses = peer_addresses(config)
     if not addresses:
-        raise ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask")
+        raise ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask, or --join")
     end = asyncio.get_running_loop().time() + JOIN_WAIT_S
     while True:
         answers = await ask_members(addresses, tls)

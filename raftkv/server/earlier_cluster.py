@@ -17,13 +17,15 @@ from itertools import chain
 from typing import Final
 
 from raftkv.config import ServerConfig
-from raftkv.errors import DataLostError, Unavailable
+from raftkv.errors import DataDirError, DataLostError, Unavailable
 from raftkv.net.addresses import host_of, is_loopback, is_unix
 from raftkv.net.listeners.tls import Tls, open_peer_tls
 from raftkv.pb import peer_pb2
 from raftkv.server.bootstrap import ask_for_cluster, is_own_cluster
 from raftkv.server.lineage_guard import LOST_DATA
+from raftkv.server.stored_data import read_stored_data
 from raftkv.server.tie_breakers import Credentials, Record, open_record, pattern_of_records
+from raftkv.storage.set_aside import list_set_aside
 from raftkv.transport.discovery import without_data
 
 log = logging.getLogger("raftkv.server")
@@ -53,8 +55,7 @@ def former_members_s(config: ServerConfig) -> float:
 
 async def wait_for_earlier_cluster(config: ServerConfig, waits_for: Callable[[str], object] = log.warning) -> None:
     """If this node has to create its cluster, but a tie-breaker record of this cluster already exists, wait until
-    another member of the cluster runs. Return at once if this node has data, joins a cluster, or has no
-    `--tie-breaker`.
+    another member of the cluster runs. Return at once if this node has data, or joins a cluster.
 
     If this node cannot reach the storage of the tie-breaker's record, it does not know whether a record exists. While
     the storage of the tie-breaker's record is unreachable, a node waits only if `--initial-cluster` names no other
@@ -66,11 +67,14 @@ async def wait_for_earlier_cluster(config: ServerConfig, waits_for: Callable[[st
         waits_for: function that is called with the reason for the wait, whenever this reason changes.
 
     Raises:
-        DataLostError: a member of the cluster runs, and this node must copy its data.
+        DataLostError: a member of the cluster runs, or this node's data was set aside, so it must copy the data.
         ConfigError: a file with credentials cannot be used.
         ListenError: the peer port is in use.
     """
-    if config.has_data or config.initial_cluster_state != "new" or not config.tie_breaker:
+    if config.has_data or config.initial_cluster_state != "new":
+        return
+    _check_set_aside(config)
+    if not config.tie_breaker:
         return
     tls = open_peer_tls(config)
     async with AsyncExitStack() as opened:
@@ -83,6 +87,27 @@ async def wait_for_earlier_cluster(config: ServerConfig, waits_for: Callable[[st
         reason = await _reason_to_wait(config, records)
         if reason and await ask_for_cluster(config, None if tls is None else tls.client_context) is None:
             await _wait(config, records, reason, tls, waits_for)
+
+
+def _check_set_aside(config: ServerConfig) -> None:
+    """Data that was set aside shows that the cluster exists.
+
+    Raises:
+        DataLostError: this member must copy the data of its former peers.
+        DataDirError: this member had no peers.
+    """
+    is_alone = len(config.members_by_name) == 1
+    for kept in reversed(list_set_aside(config.data_dir)):
+        found = read_stored_data(kept.path)
+        if found.identity is None or not (is_alone or found.identity.cluster_id == config.cluster_id):
+            continue
+        urls = [url for one in found.members if found.identity.member_id != one.ID for url in one.peerURLs]
+        if urls or not is_alone:
+            raise DataLostError(f"{config.data_dir}: its data was set aside", peer_urls=urls)
+        raise DataDirError(
+            f"{config.data_dir}: its data was set aside; allowed: raftkv data put-back, --join, or another --data-dir for "
+            "a new cluster"
+        )
 
 
 async def _wait(

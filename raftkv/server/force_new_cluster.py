@@ -77,7 +77,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         record_term = await _term_of_record(table, config, data_dir.identity.cluster_id)
         if record_term > raft.last_term:
             log.warning(
-                "--force-new-cluster: another member has taken over in term %d; its writes since then are missing here",
+                "--force-new-cluster: another member has led term %d; if it has accepted writes, they are missing here",
                 record_term,
             )
         _append(wal, member, _changes(table, member), max(raft.term, record_term) + 1, data_dir.mark.run_id)

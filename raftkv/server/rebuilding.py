@@ -69,6 +69,7 @@ REPAIRABLE = (CorruptionError, DataLostError, MemberRemovedError)
 """Errors after which a stopped member may be replaced by a new member, which copies the data from the others."""
 QUORUM_WAIT_S = 30.0
 """Maximum time to wait for a quorum of the other members, which might still be starting."""
+TELL_AFTER_S = 2.0
 ASK_AGAIN_S = 0.5
 CHANGE_S = 5.0
 PROMOTE_AGAIN_S = 0.5
@@ -79,14 +80,16 @@ FREE_BYTES_MIN = 128 << 20
 
 NO_ANSWER = "none of them answers"
 NO_LEADER = "they have no quorum"
+REMOVED = "it was removed from their cluster"
 OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
 START_OTHERS = (
     "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
-    "--force-new-cluster on the member with the latest data, which raftkv data status shows"
+    "--force-new-cluster on the member with the last write, which raftkv data status shows"
 )
 ADVICE = {
     NO_ANSWER: START_OTHERS,
     NO_LEADER: START_OTHERS,
+    REMOVED: "run raftkv data set-aside --data-dir {data_dir} if it has data, and start it with --join",
     STILL_RUNS: "allowed: a --name and peer URLs that no other node uses",
     OTHER_HISTORY: (
         "if their volumes were not mounted, mount them and restart these members. To continue with their data, run "
@@ -167,7 +170,7 @@ class _Replacement:
         the cluster does not replace the damaged member.
         """
         now = asyncio.get_running_loop().time
-        end = now() + QUORUM_WAIT_S
+        end, is_told = now() + QUORUM_WAIT_S, False
         while True:
             ours = await self._ask_for_rosters()
             heirs = {address: one for address, one in ours.items() if self._continues(one, damage)}
@@ -176,7 +179,8 @@ class _Replacement:
                 roster = max(heirs.values(), key=freshness)
                 member = self._member_in(MemberTable.of(roster.table))
                 if member is None:
-                    raise damage  # An operator has removed this member.
+                    is_removed = isinstance(damage, MemberRemovedError)
+                    raise damage if is_removed else _with_advice(damage, REMOVED, self._config.data_dir)
                 if self._is_new(member):
                     return member, roster
                 reason = await self._replace(member, roster.cluster_id, heirs)
@@ -191,6 +195,10 @@ class _Replacement:
             has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
             if reason == STILL_RUNS or (reason == OTHER_HISTORY and has_conflict) or now() > end:
                 raise _with_advice(damage, reason, self._config.data_dir)
+            if not is_told and now() > end - QUORUM_WAIT_S + TELL_AFTER_S:
+                advice = _advice(reason, self._config.data_dir)
+                log.warning("waits up to %.0f s for the other members: %s; %s", end - now(), reason, advice)
+                is_told = True
             await asyncio.sleep(ASK_AGAIN_S)
 
     async def _ask_for_rosters(self) -> dict[str, peer_pb2.Roster]:
@@ -259,8 +267,11 @@ def _with_advice(damage: RaftkvError, reason: str, data_dir: Path) -> RaftkvErro
     """Return `damage` with a longer text, which tells why this member cannot copy the data from the others, and what to
     do.
     """
-    advice = ADVICE.get(reason, "remove the member and add it anew").format(data_dir=quote(str(data_dir)))
-    return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {advice}")
+    return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {_advice(reason, data_dir)}")
+
+
+def _advice(reason: str, data_dir: Path) -> str:
+    return ADVICE.get(reason, "remove the member and add it anew").format(data_dir=quote(str(data_dir)))
 
 
 def _warn_of_full_disk(data_dir: Path) -> None:

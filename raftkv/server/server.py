@@ -48,7 +48,7 @@ from raftkv.server.background.space import SpaceAlarm
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.tokens import tell_of_tokens
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.bootstrap import correct_first_members, find_origin, warn_of_other_members
+from raftkv.server.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, links, log_files, to_peers
 from raftkv.server.earlier_cluster import former_members_s
 from raftkv.server.force_new_cluster import force_new_cluster
@@ -186,6 +186,7 @@ class Server:
             raise refusal
         log.info("member %x of cluster %x", data_dir.identity.member_id, data_dir.identity.cluster_id)
         raft = self._open_state(data_dir, bootstrap)
+        check_owner(config, data_dir.identity, self._machine.table)
         warn_of_other_members(config, data_dir.identity, self._machine.table)
         config = self._config = with_current_host(config, self._machine.table.member(raft.node_id))
         if raft.node_id in self._machine.table.removed:

@@ -5,15 +5,18 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
 from raftkv.errors import CorruptionError, DataLostError
 from raftkv.lineage import Claim, Lineage, Term
-from raftkv.pb import rpc_pb2
-from raftkv.raft.types import EntryKind
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.raft.types import Entry, EntryKind
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity
 from raftkv.storage.recovery import LogState, replay
+
+_WRITES: Final = ("put", "delete_range", "txn", "lease_revoke", "auth")
 
 
 @dataclass(slots=True)
@@ -26,6 +29,7 @@ class StoredData:
         members: the member table; empty if the database is damaged.
         revision: the revision of the database, without the last writes in the log; 0 if the database is damaged.
         last_term: the term of the last entry in the log.
+        last_write: term and index of the last entry that changes keys or users, committed or not; None if there is none.
     """
 
     identity: Identity | None = None
@@ -33,6 +37,7 @@ class StoredData:
     members: list[rpc_pb2.Member] = field(default_factory=list)
     revision: int = 0
     last_term: int = 0
+    last_write: tuple[int, int] | None = None
 
 
 def read_stored_data(data_dir: Path) -> StoredData:
@@ -61,6 +66,11 @@ def read_stored_data(data_dir: Path) -> StoredData:
     writes = [entry.index for entry in committed if entry.kind is EntryKind.COMMANDS]
     is_complete = has_state and applied_index >= log.base.index
     found.last_term = max(log.last_term, lineage.term_at(commit_index).number)
+    last = next(filter(_is_write, reversed([entry for entry in log.entries if entry.index > applied_index])), None)
+    if last is not None:
+        found.last_write = (last.term, last.index)
+    elif write_index and has_state:
+        found.last_write = (lineage.term_at(write_index).number, write_index)
     found.claim = Claim(
         lineage=lineage,
         last_index=max(commit_index, log.last_index),
@@ -69,6 +79,11 @@ def read_stored_data(data_dir: Path) -> StoredData:
         write_index_max=max(writes, default=write_index) if is_complete else commit_index,
     )
     return found
+
+
+def _is_write(entry: Entry) -> bool:
+    commands = store_pb2.CommandBatch.FromString(entry.data).commands if entry.kind is EntryKind.COMMANDS else ()
+    return any(command.WhichOneof("operation") in _WRITES for command in commands)
 
 
 def _read_log(path: Path) -> LogState:

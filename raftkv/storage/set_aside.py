@@ -22,6 +22,7 @@ from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, SET_ASIDE
 from raftkv.storage.refusal import REFUSAL_FILE
 
 REASON_FILE: Final = "reason.txt"
+BY_HAND: Final = "an operator has set it aside"
 _PUTTING_BACK: Final = "putting-back"
 _DATA: Final = ("state", "snapshots", "wal", "peers.json", "force-new-cluster.done", REFUSAL_FILE, FORMAT_FILE)
 """Names of the files and directories to move, in this order. If only some of these files have been moved, the data

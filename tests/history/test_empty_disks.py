@@ -74,6 +74,28 @@ def test_a_first_member_does_not_answer_from_an_empty_disk_while_the_others_run(
             assert kv.get("stock", timeout=30) is not None
 
 
+def test_a_first_member_whose_data_was_set_aside_does_not_create_its_cluster_again(hosts):
+    hosts.up(1)
+    hosts.put(1, "stock", "100")
+    hosts.stop(1)
+    hosts.cli("data", "set-aside", "--data-dir", hosts.disk(1))
+    hosts.start(1)
+    assert "allowed: raftkv data put-back" in hosts.nodes[1].refusal()
+    hosts.cli("data", "put-back", "--data-dir", hosts.disk(1))
+    hosts.up(1)
+    hosts.up((2, 3), "--join", hosts.client_urls[1])
+    wait_until(lambda: hosts.json("doctor")["voters"] == 3)
+    hosts.stop(1, 2, 3)
+    hosts.cli("data", "set-aside", "--data-dir", hosts.disk(1))
+
+    hosts.start(1)
+
+    assert "none of them answers; start them first" in hosts.nodes[1].wait_for("waits up to")
+    hosts.up((2, 3))
+    assert hosts.get(1, "stock") == "100"
+    assert len(list(hosts.disk(1).glob("set-aside/*"))) == 1
+
+
 def test_an_emptied_member_returns_while_a_later_member_leads(hosts):
     hosts.up((1, 2, 3), *hosts.three)
     hosts.put(1, "stock", "100")

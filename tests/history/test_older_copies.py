@@ -55,6 +55,33 @@ def test_members_of_a_pair_whose_committed_logs_differ_do_not_serve_together(hos
     assert hosts.get(1, "stock") == "99"
 
 
+def test_a_copy_that_has_only_won_an_election_does_not_have_the_last_write(hosts):
+    hosts.up((1, 2), *hosts.pair)
+    hosts.put(1, "stock", "100")
+    hosts.wait_for_pair()
+    copy = hosts.copy(2)
+    hosts.put(1, "stock", "99")
+    hosts.crash(1, 2)
+    hosts.replace_disk(2, copy)
+    hosts.up(2, *hosts.pair)
+    hosts.crash(2)
+
+    current, copied = (hosts.json("data", "status", "--data-dir", hosts.disk(number))["data"] for number in (1, 2))
+
+    assert copied["term"] > current["term"]
+    assert tuple(copied["last_write"].values()) < tuple(current["last_write"].values())
+
+
+def test_a_member_does_not_start_with_the_disk_of_another_member(hosts):
+    hosts.up((1, 2, 3), *hosts.three)
+    hosts.stop(1)
+    hosts.replace_disk(1, hosts.copy(2))
+
+    hosts.start(1, *hosts.three)
+
+    assert "holds the data of n2, but --name n1 is another member" in hosts.nodes[1].refusal()
+
+
 def test_a_copy_of_the_only_voter_does_not_serve_if_the_record_has_a_later_term(hosts):
     hosts.up((1, 2), *hosts.pair)
     hosts.put(1, "stock", "100")
@@ -138,7 +165,7 @@ def test_cold_copies_of_all_members_are_restored_with_the_advised_command(hosts)
     assert all("raftkv data status" in one and "--force-new-cluster" in one for one in hosts.advice(at=3))
     hosts.stop(3)
     found = {number: hosts.json("data", "status", "--data-dir", hosts.disk(number))["data"] for number in copies}
-    assert max(found, key=lambda number: (found[number]["term"], found[number]["index"])) == 3
+    assert max(found, key=lambda number: tuple(found[number]["last_write"].values())) == 3
     hosts.up(3, *flags, "--force-new-cluster")
     for number in (1, 2):
         hosts.cli("data", "set-aside", "--data-dir", hosts.disk(number))

@@ -96,7 +96,9 @@ async def test_force_new_cluster_takes_effect_only_once(tmp_path: Path) -> None:
 
 
 def test_force_new_cluster_refuses_a_directory_without_data(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"--force-new-cluster: .* has no data; allowed: those of a surviving member"):
+    with pytest.raises(
+        ConfigError, match=r"--force-new-cluster: .* has no data; allowed: the data of a surviving member"
+    ):
         ServerConfig(data_dir=tmp_path / "none", force_new_cluster=True)
 
 

@@ -115,7 +115,7 @@ def _set_aside(report: NodeReport) -> Iterator[Finding]:
         yield Finding(
             check="set-aside",
             what=f"{report.name} has copied its data from the others, and keeps the former data, of {one.bytes >> 20:,} MiB",
-            why=f"{one.reason}; if this happens again, replace the disk",
+            why=one.reason + ("; if this happens again, replace the disk" if "-damaged" in one.path else ""),
             mend=f"if no write is missing, on its host: rm -r {quote(one.path)}",
         )
 
