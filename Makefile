@@ -41,7 +41,7 @@ test-all: compiled ## Run all tests
 SEEDS ?= 1000
 FIRST ?= 0
 TIER ?= 1
-sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft cores, TIER=2: whole nodes
+sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft cores, TIER=2: whole nodes, TIER=3: lost and copied disks
 	@$(BIN)/python -m tests.sim --tier $(TIER) --seeds $(SEEDS) --first $(FIRST) --jobs $(WORKERS) $(ARGS)
 
 mutants: $(STAMP) ## Plant every known bug and show which seed of the simulator catches it

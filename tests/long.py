@@ -51,6 +51,7 @@ LONG: Final[Mapping[str, tuple[str, ...]]] = {
         "versions",
     ),
     "disks that fail, fill up or lose power: a node is started for each case": (
+        "history",
         "storage_faults",
         "server/test_damaged_log.py",
         "server/test_data_dir.py",
@@ -77,7 +78,7 @@ LONG: Final[Mapping[str, tuple[str, ...]]] = {
         "server/test_peer_tls.py",
         "server/test_systemd.py",
     ),
-    "eighty planted bugs, each with seeds of the simulator until one catches it": (
+    "ninety planted bugs, each with seeds of the simulator until one catches it": (
         "sim/test_known_bugs.py::test_the_simulator_catches_a_planted_bug",
     ),
     "hundreds of random rounds": (
@@ -87,6 +88,7 @@ LONG: Final[Mapping[str, tuple[str, ...]]] = {
         "state/mvcc/test_checking.py",
         "raft/test_safety.py",
         "sim/tier_two",
+        "sim/tier_three",
         "sim/test_deferred_deletions.py",
         "node/test_early_acks.py::test_random_early_acks_equal_the_applied_results",
         "state/watch/test_hub.py::test_watches_lose_repeat_and_reorder_no_event_in_random_interleavings",

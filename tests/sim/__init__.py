@@ -19,12 +19,13 @@ without another election.
 - `tier_one` runs Raft cores with simulated disks, networks and state machines, a thousand runs per minute.
 - `tier_two` runs all code of `raftkv serve` between its sockets and the operating system: the node, the state machine
   on LMDB, the log and its recovery. It simulates the event loop's time and the disk of the log.
+- `tier_three` has its own faults and checks. It runs `raftkv serve` from its flags on, and plays the infrastructure,
+  which empties, copies and clones disks, and rolls the tie-breaker's record back.
 
 `python -m tests.sim` runs any number of seeds, repeats one seed with a readable trace, and reduces a failing run to the
 faults that are needed for the failure. `known_bugs` contains patches that plant common bugs in the core and the node.
 The simulator must detect each planted bug, which proves that its checks work.
 
 The simulator does not cover gRPC and sockets, crashes during an LMDB commit or while a snapshot replaces the state,
-power cuts on real file systems, and lost or outdated data directories. `tests/storage_faults` covers the failures of
-disks.
+and power cuts on real file systems. `tests/storage_faults` covers the failures of disks.
 """

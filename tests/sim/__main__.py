@@ -34,7 +34,7 @@ from tests.sim.tiers import TIERS, Failure, run_seed
 RESULTS = Path(__file__).parent / "results"
 PROGRESS_INTERVAL_S = 5.0
 FAILURES_SHOWN_MAX = 20
-SEEDS_PER_TASK = {1: 20, 2: 2}
+SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2}
 TOTALS = ("events", "terms_led", "committed", "acknowledged", "reads", "changes", "installs", "takeovers")
 
 
@@ -134,7 +134,13 @@ def shrink_seed(tier: int, seed: int, schedule: Schedule, out: TextIO) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description="The simulator: one seed, one run.")
-    parser.add_argument("--tier", type=int, choices=sorted(TIERS), default=1, help="1: bare cores; 2: whole nodes")
+    parser.add_argument(
+        "--tier",
+        type=int,
+        choices=sorted(TIERS),
+        default=1,
+        help="1: bare cores; 2: whole nodes; 3: their infrastructure",
+    )
     parser.add_argument("--seeds", type=int, default=1000, help="how many (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first one (default: %(default)s)")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one a core)")

@@ -20,6 +20,7 @@ from __future__ import annotations
 from tests.sim import (
     bugs_elections,
     bugs_fitness,
+    bugs_history,
     bugs_leases,
     bugs_log,
     bugs_nodes,
@@ -34,6 +35,7 @@ __all__ = [
     "KnownBug",
     "bugs_elections",
     "bugs_fitness",
+    "bugs_history",
     "bugs_leases",
     "bugs_log",
     "bugs_nodes",

@@ -1,4 +1,4 @@
-"""The two tiers by number, and functions that run a seed of either for the command line and the tests."""
+"""The tiers by number, and functions that run a seed of any of them for the command line and the tests."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from tests.sim.checkers import Violation
 from tests.sim.scenario import Result, Scenario
 from tests.sim.schedule import Schedule
 from tests.sim.tier_one.run import Run as CoreRun
+from tests.sim.tier_three.run import Run as InfrastructureRun
 from tests.sim.tier_two.run import Run as NodeRun
 
-TIERS: dict[int, Callable[..., Scenario]] = {1: CoreRun, 2: NodeRun}
+TIERS: dict[int, Callable[..., Scenario | InfrastructureRun]] = {1: CoreRun, 2: NodeRun, 3: InfrastructureRun}
 EVERYTHING = Schedule()
 
 

@@ -1,0 +1,147 @@
+"""Replaces the threads, sockets and random numbers of `raftkv serve`, and the storage of the tie-breaker's record."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import secrets
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+from raftkv.cli import join, node_process
+from raftkv.errors import Unavailable
+from raftkv.net.listeners import listener
+from raftkv.node import ApplyQueue
+from raftkv.node.flight_record import FlightRecord
+from raftkv.raft.tie_breaker import TieBreakerRecord
+from raftkv.server import Answers, earlier_cluster, force_new_cluster, rebuilding, server
+from raftkv.server.background import tie_breaker
+from raftkv.server.services import report
+from raftkv.state.machine import StateMachine, StoreLimits
+from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
+from tests.sim.swarm import MS
+from tests.sim.tier_three.network import Network
+from tests.sim.tier_two.loop import PROCESS
+from tests.sim.tier_two.ports import VirtualApplier, VirtualLog
+
+QUORUM_WAIT_S = 4.0
+LIMITS = StoreLimits(map_bytes=4 << 20)
+LOG = WalOptions(segment_bytes=16384)
+
+Records = dict[tuple[int, int], TieBreakerRecord]
+"""The tie-breaker's records, by cluster ID and random ID."""
+
+
+class _Log(WalQueue):
+    def __init__(self, network: Network, log: Any, *, failed: Callable[[BaseException], None]) -> None:
+        super().__init__(log, failed=failed, clock=network.time)
+        self._thread = VirtualLog(super(), lambda: network.world.about(2 * MS))
+        self.save, self.compact = self._thread.save, self._thread.compact
+
+    def close(self, _timeout_s: float) -> bool:
+        self._thread.end()
+        return True
+
+
+class _Applier(VirtualApplier):
+    idle_wait = 500 * MS
+
+    def __init__(self, network: Network, looked_at: Any, machine: StateMachine, post: Any, *, wanted: Any) -> None:
+        queue = ApplyQueue(machine, post, wanted=wanted)
+        super().__init__(queue, network.delay, partial(looked_at, PROCESS.get(), machine))
+        self.observe = queue.observe
+
+    def start(self) -> None:
+        pass
+
+    def close(self, _timeout_s: float) -> bool:
+        self.end()
+        return True
+
+
+class _Record:
+    def __init__(self, network: Network, records: Records, _address: str, **ids: Any) -> None:
+        self._network = network
+        self._records = records
+        self._name = ids["cluster_id"], ids["record_id"]
+
+    async def _arrive(self) -> None:
+        await asyncio.sleep(5 * self._network.delay() / 1e6)
+        if PROCESS.get().is_dead:
+            raise Unavailable("the process has ended")
+
+    async def read(self) -> TieBreakerRecord:
+        await self._arrive()
+        if self._name not in self._records:
+            raise Unavailable("the record does not exist")
+        return self._records[self._name]
+
+    async def swap(self, expected: TieBreakerRecord, new: TieBreakerRecord) -> bool:
+        if await self.read() != expected:
+            return False
+        self._records[self._name] = new
+        return True
+
+    async def create(self, first: TieBreakerRecord) -> None:
+        await self._arrive()
+        self._records[self._name] = first
+
+    async def has_cluster(self) -> bool:
+        await self._arrive()
+        return any(cluster == self._name[0] for cluster, _ in self._records)
+
+    async def close(self) -> None:
+        pass
+
+
+def _nothing(*_: Any) -> None:
+    return None
+
+
+@contextmanager
+def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMachine], None]) -> Iterator[None]:
+    """Let nodes run on the virtual loop. `looked_at` is called with the process after each job of its state machine."""
+    rng = random.Random(network.world.rng.getrandbits(64))
+    open_record = partial(_Record, network, records)
+
+    def open_monitor(self: server.Server, *_: Any) -> None:
+        self._space = SimpleNamespace(free_bytes=None)
+
+    replaced = {
+        server: {
+            "Applier": partial(_Applier, network, looked_at),
+            "WalWriter": partial(_Log, network),
+            "gc": SimpleNamespace(collect=_nothing, freeze=_nothing, callbacks=[]),
+            "keep_giving_back": partial(asyncio.sleep, 0),
+            "random": SimpleNamespace(Random=lambda: random.Random(rng.getrandbits(64))),
+        },
+        server.Server: {
+            "_open_monitor": open_monitor,
+            "_open_flight_record": lambda _, data_dir: FlightRecord(run=data_dir.incarnation, clock=network.time),
+        },
+        StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=LIMITS, clock=network.time))},
+        DataDir: {"open": staticmethod(partial(DataDir.open, random_bytes=rng.randbytes))},
+        time: {"monotonic": network.time},
+        set_aside: {"time": SimpleNamespace(strftime=time.strftime, gmtime=lambda: time.gmtime(network.time()))},
+        wal: {"WalOptions": lambda: LOG},
+        secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
+        listener: {"bound_sockets": network.bound_sockets},
+        join: {"bound_sockets": network.bound_sockets},
+        node_process: {
+            "answers_of": lambda _: Answers(clients=listener.NOTHING_BUT_GRPC, monitors=listener.NOTHING_BUT_GRPC)
+        },
+        report: {"disk_of": _nothing, "machine_id": cache(report.machine_id)},
+        rebuilding: {"QUORUM_WAIT_S": QUORUM_WAIT_S},
+        tie_breaker: {"open_record": open_record},
+        earlier_cluster: {"open_record": open_record},
+        force_new_cluster: {"open_record": open_record},
+    }
+    with ExitStack() as stack:
+        for owner, values in replaced.items():
+            stack.enter_context(patch.multiple(owner, **values))
+        yield

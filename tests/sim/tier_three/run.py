@@ -1,0 +1,137 @@
+"""A run of tier three."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from raftkv.server import rebuilding
+from tests.sim.checkers import Violation
+from tests.sim.scenario import Result
+from tests.sim.schedule import Schedule
+from tests.sim.tier_three.cluster import LAYOUTS, Cluster
+from tests.sim.tier_three.episodes import MILD, Havoc, follow_the_manual, pause
+from tests.sim.tier_three.fakes import faked
+from tests.sim.tier_three.network import Network
+from tests.sim.tier_two.loop import PROCESS
+from tests.sim.world import World
+from tests.support import memory_directory
+
+RUN_MAX = 400_000_000
+"""Virtual microseconds after which a run counts as stuck."""
+SETTLE_S = 10.0
+
+
+class Run:
+    def __init__(self, seed: int, *, trace: list[str] | None = None, schedule: Schedule | None = None) -> None:
+        self.seed = seed
+        self.strikes = 0
+        self._schedule = schedule or Schedule()
+        self._world = World(random.Random(f"tier three {seed}"), None, None, events_max=1_000_000)
+        self._world.trace = trace
+        self._network = Network(self._world)
+
+    def run(self) -> Result:
+        """Raises Violation."""
+        world, network = self._world, self._network
+        with memory_directory("raftkv-sim-") as directory, network.running(), self._logged(directory):
+            cluster = self._cluster = Cluster(world.rng.choice(LAYOUTS), network, directory, self._say)
+            checks = cluster.checks
+            with faked(network, cluster.records, checks.looked_at), self._watched_rebuilds():
+                script, clients = network.create_task(self._script()), network.create_task(cluster.keep_writing())
+                try:
+                    world.run_until(RUN_MAX, lambda: script.done() or checks.violation is not None)
+                    violation, is_done = checks.violation, script.done()
+                finally:
+                    self._end(script, clients)
+        if violation is not None:
+            raise violation
+        if not is_done:
+            raise Violation("the cluster heals", "an episode waits for a write that never succeeds")
+        script.result()
+        for complaint in network.complaints:
+            raise Violation("nothing fails unnoticed", f"{complaint}") from complaint.get("exception")
+        acknowledged = len(checks.acknowledged)
+        return Result(self.seed, world.now, world.events, 0, 0, acknowledged, 0, checks.rebuilds, 0, 0, 0, 0)
+
+    async def _script(self) -> None:
+        cluster, rng = self._cluster, self._world.rng
+        self._say(f"{cluster.layout}")
+        for host in cluster.hosts:
+            # A member that joins before the number of voters is stored gets a vote, and keeps it for a minute.
+            while host.join and not cluster.knows_its_size():  # noqa: ASYNC110
+                await asyncio.sleep(0.5)
+            host.start()
+        await cluster.heal("the first start")
+        if self.seed % 2 == 0:
+            for episode in (rng.choice(MILD), rng.choice(MILD)):
+                await self._strike(episode.__name__, lambda episode=episode: episode(cluster))
+                await cluster.heal(episode.__name__)
+            return
+        cluster.checks.may_lose = True
+        havoc = Havoc(cluster)
+        for fault in rng.choices(havoc.faults, k=rng.randint(2, 6)):
+            await pause(cluster)
+            await self._strike(fault.__name__, fault)
+        await havoc.end()
+        if not await cluster.heals_within(SETTLE_S):
+            await follow_the_manual(cluster)
+            await cluster.heal("--force-new-cluster")
+
+    async def _strike(self, name: str, fault: Any) -> None:
+        self.strikes += 1
+        if self._schedule.allows(name, self.strikes):
+            self._say(name.replace("_", " ").upper())
+            await fault()
+
+    def _end(self, *tasks: asyncio.Task[None]) -> None:
+        """End all nodes, so that they close their files."""
+        hosts = (*self._cluster.hosts, *self._cluster.clones)
+        trace, self._world.trace = self._world.trace, None
+        for task in tasks:
+            task.cancel()
+        for host in hosts:
+            host.crash()
+        programs = [program for host in hosts for program in host.ended]
+        self._world.run_until(self._world.now + RUN_MAX, lambda: all(one.task.done() for one in programs))
+        self._world.run_until(self._world.now + 2_000_000)
+        self._world.trace = trace
+
+    def _say(self, text: str, who: str = "--") -> None:
+        if self._world.trace is not None:
+            self._world.say(who, text.replace(f"{self._directory}/", ""))
+
+    @contextmanager
+    def _watched_rebuilds(self) -> Iterator[None]:
+        set_aside, checks = rebuilding.set_aside, self._cluster.checks
+
+        def watched(data_dir: Path, **reason: str) -> Path | None:
+            had_data = (data_dir / "state" / "data.mdb").exists()
+            if not PROCESS.get().is_dead:
+                checks.sets_aside(data_dir)
+            kept = set_aside(data_dir, **reason)
+            checks.has_set_aside(data_dir, kept, had_data)
+            return kept
+
+        with patch.object(rebuilding, "set_aside", watched):
+            yield
+
+    @contextmanager
+    def _logged(self, directory: Path) -> Iterator[None]:
+        """Write the log lines of the nodes to the trace, if there is one."""
+        self._directory, log = directory, logging.getLogger("raftkv")
+        handler = logging.Handler()
+        handler.emit = lambda line: PROCESS.get().is_dead or self._say(line.getMessage(), PROCESS.get().host)
+        before = log.level
+        log.setLevel(logging.CRITICAL + 1 if self._world.trace is None else logging.INFO)
+        try:
+            with patch.multiple(log, handlers=[handler], propagate=False):
+                yield
+        finally:
+            log.setLevel(before)

@@ -1,0 +1,30 @@
+"""Some seeds of tier three. `make sim TIER=3` runs as many as there is time for."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.tier_three.run import Run
+from tests.sim.tiers import Failure, run_seed
+
+SEEDS_PER_TEST = 10
+
+
+@pytest.mark.parametrize("block", range(6))
+def test_lost_and_copied_disks_break_no_invariant_and_the_cluster_heals(block: int) -> None:
+    results = [run_seed(3, seed) for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST)]
+
+    assert [f"{one.what}\nreplay: {one.replay}" for one in results if isinstance(one, Failure)] == []
+    assert sum(result.acknowledged for result in results) > 100
+    assert sum(result.changes for result in results) > 0, "no member was rebuilt"
+
+
+@pytest.mark.parametrize("seed", [2, 3])
+def test_equal_seeds_produce_equal_traces(seed: int) -> None:
+    first, second = [], []
+
+    results = [Run(seed, trace=trace).run() for trace in (first, second)]
+
+    assert first == second
+    assert len(first) > 50
+    assert results[0] == results[1] == Run(seed).run()
