@@ -44,7 +44,7 @@ from raftkv.errors import (
     StorageError,
     Unavailable,
 )
-from raftkv.lineage import Claim, conflict, contains_writes
+from raftkv.lineage import UNKNOWN, Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
 from raftkv.net.listeners.tls import open_peer_tls
 from raftkv.node.members import STILL_RUNS, Members
@@ -162,6 +162,7 @@ class _Replacement:
         self._config = config
         self._known = stored.identity
         self._claim = stored.claim
+        self._has_writes = stored.last_write is not None
         self._addresses = addresses
         self._tls = tls
 
@@ -227,6 +228,11 @@ class _Replacement:
         other = Claim.of(roster.claim)
         if not roster.HasField("claim"):  # An earlier release does not describe its log.
             other = replace(other, commit_index=self._claim.commit_index)
+        founders = {other.lineage.founder, self._claim.lineage.founder} - {UNKNOWN}
+        if (
+            self._has_writes and len(founders) > 1
+        ):  # After a crash, a member might not know that its writes are committed.
+            return False
         return contains_writes(other, self._claim, needs_marks=isinstance(damage, DivergedError))
 
     def _member_in(self, table: MemberTable) -> rpc_pb2.Member | None:
