@@ -9,7 +9,7 @@ from pathlib import Path
 from raftkv.pb import rpc_pb2
 from raftkv.raft import RoleName
 from raftkv.state.machine import StateMachine
-from raftkv.storage import OS_FILES, DataDir
+from raftkv.storage import OS_FILES
 from raftkv.storage.recovery import replay
 from tests.sim.checkers import Violation
 from tests.sim.tier_three.host import Disks, Program
@@ -111,10 +111,9 @@ class Checks:
         if had_data and (kept is None or not (kept / "state" / "data.mdb").exists()):
             self.fail("no write is deleted", f"the data of {data_dir.name} is gone")
 
-    def was_refused(self, program: Program) -> None:
-        """A node has ended, and its data must not serve again."""
-        if (identity := DataDir.identity_in(program.disk)) is not None:
-            self._refused.add((program.disk, identity.member_id))
+    def was_refused(self, program: Program, member: int) -> None:
+        """A node has ended, and the data of this member must not serve again."""
+        self._refused.add((program.disk, member))
 
     def serves(self, program: Program, *, is_forced: bool) -> None:
         if (program.disk, program.server.node.raft.node_id) in self._refused and not is_forced:

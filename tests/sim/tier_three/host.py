@@ -111,7 +111,7 @@ class Host:
             program.task = program.run(self._network.create_task, self._serve(program, force_new_cluster))
 
     async def _serve(self, program: Program, force_new_cluster: bool) -> None:
-        errors: list[BaseException] = []
+        refused: list[int] = []
 
         async def accompany(server: Server) -> None:
             program.server, program.since = server, self._network.time()
@@ -120,8 +120,9 @@ class Host:
                 await asyncio.Event().wait()
             finally:
                 program.server = None
-                if server.node.stopped.done() and (error := server.node.stopped.exception()):
-                    errors.append(error)
+                error = server.node.stopped.exception() if server.node.stopped.done() else None
+                if isinstance(error, DataLostError) and error.is_final:
+                    refused.append(server.node.raft.node_id)
 
         try:
             has_data = stored_identity(program.disk) is not None
@@ -130,8 +131,8 @@ class Host:
         except RaftkvError as error:
             if not program.is_dead:
                 self._say(f"{self.name} ends: {error}")
-                if any(isinstance(one, DataLostError) and one.is_final for one in errors):
-                    self._checks.was_refused(program)
+                for member in refused:
+                    self._checks.was_refused(program, member)
                 self._ended(program, is_silent=False)
                 self._restart = self._network.call_later(RESTART_S, self.start)
         except Exception as error:
