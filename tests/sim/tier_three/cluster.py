@@ -149,7 +149,8 @@ class Cluster:
 
     def knows_its_size(self) -> bool:
         leader = self.leader()
-        return leader is not None and leader.program.machine.records.settings.voters == (self.layout.voters or 0)
+        machine = leader and leader.program.machine
+        return machine is not None and machine.records.settings.voters == (self.layout.voters or 0)
 
     async def heals_within(self, seconds: float) -> bool:
         """Wait until the cluster is whole, and every member serves."""

@@ -28,3 +28,12 @@ def test_equal_seeds_produce_equal_traces(seed: int) -> None:
     assert first == second
     assert len(first) > 50
     assert results[0] == results[1] == Run(seed).run()
+
+
+@pytest.mark.parametrize("seed", [1416, 2528], ids=["a commit is not recorded", "empty members have met"])
+def test_members_with_the_real_data_continue_after_all_volumes_were_late(seed: int) -> None:
+    trace = []
+
+    Run(seed, trace=trace).run()
+
+    assert any("ALL VOLUMES ARE MOUNTED LATE" in line for line in trace)
