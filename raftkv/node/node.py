@@ -105,6 +105,7 @@ class Node:
         flight: FlightRecord | None = None,
         monitor: HealthMonitor | None = None,
         tie_breaker: Callable[[], TieBreakerPort | None] = lambda: None,
+        first_sequence: int = 1,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._raft = raft
@@ -113,6 +114,7 @@ class Node:
         self._requests = Requests(
             raft,
             incarnation=incarnation,
+            first_sequence=first_sequence,
             repropose_ticks=config.repropose_ticks,
             wake=self.inbox.wake,
             wake_now=self.inbox.wake_now,

@@ -5,7 +5,9 @@
                              └── proposed again: new leader, rejected, or lost on the way
 
 The state machine applies each (origin, incarnation, sequence) only once, so a batch may be proposed any number of
-times. A request does not fail during an election, because its batch is proposed again to the next leader.
+times. A request does not fail during an election, because its batch is proposed again to the next leader. An older copy of a data
+directory repeats an incarnation, so a server begins its sequence numbers at the time of its start, in microseconds.
+Otherwise, its requests could get the responses to the batches of the other run.
 
 A batch contains the commands that were queued while earlier batches were in progress. A batch does not have to be full
 to be sent.
@@ -83,7 +85,7 @@ class Batch:
 class Proposals:
     """The commands that wait to be proposed, and the proposed batches that have no result yet."""
 
-    def __init__(self, origin: NodeId, incarnation: int) -> None:
+    def __init__(self, origin: NodeId, incarnation: int, first_sequence: int = 1) -> None:
         self.origin = origin
         self.incarnation = incarnation
         self._head = batch_head((origin, incarnation))
@@ -91,7 +93,7 @@ class Proposals:
         """Submissions that wait to be proposed, oldest first."""
         self._queue_bytes = 0
         self._in_flight: dict[int, Batch] = {}
-        self._next_sequence = 1
+        self._next_sequence = first_sequence
         self._may_overlap = False
         """Whether one more batch may be sent although it is not full and `BATCHES_AT_ONCE` batches are in progress.
         Each tick allows one additional batch.

@@ -60,12 +60,13 @@ class Requests:
         repropose_ticks: int,
         wake: Callable[[], None],
         wake_now: Callable[[], None],
+        first_sequence: int = 1,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._raft = raft
         self._wake = wake
         self._wake_now = wake_now
-        self._proposals = Proposals(raft.node_id, incarnation)
+        self._proposals = Proposals(raft.node_id, incarnation, first_sequence)
         self._reads = Reads(first_context=incarnation << CONTEXT_BITS)
         self._retry_timer = RetryTimer(repropose_ticks)
         self._deadlines = Deadlines(self._loop)

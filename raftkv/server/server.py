@@ -207,6 +207,7 @@ class Server:
             ),
             cluster_id=data_dir.identity.cluster_id,
             incarnation=data_dir.incarnation,
+            first_sequence=time.time_ns() // 1000,
             members=self._machine.members,
             removed=self._machine.table.removed,
             flight=self._open_flight_record(data_dir),

@@ -55,13 +55,13 @@ def test_a_single_member_gets_another_cluster_id_at_each_restore(hosts):
     assert len(cluster_ids) == 2
 
 
-def test_two_histories_of_a_cluster_give_their_clients_different_sessions(hosts):
+def test_two_histories_of_a_cluster_share_no_session_and_no_number_of_a_batch(hosts):
     """Otherwise, a client of one history could get the stored responses of another client."""
     hosts.up(1)
     hosts.put(1, "menu", "soup")
     hosts.stop(1)
     copy = hosts.copy(1)
-    sessions = []
+    sessions, batches = [], []
     for _ in range(2):
         hosts.replace_disk(1, copy)
         hosts.up(1)
@@ -69,5 +69,8 @@ def test_two_histories_of_a_cluster_give_their_clients_different_sessions(hosts)
         hosts.stop(1)
         with closing(StateMachine.open(hosts.disk(1) / "state")) as machine:
             sessions.append(set(machine.records.sessions._sessions))
+            batches += [(one.incarnation, one.floor) for one in machine.records.origins._records.values()]
 
     assert (len(sessions[0] & sessions[1]), len(sessions[0] | sessions[1])) == (1, 3)
+    assert batches[0][0] == batches[1][0]
+    assert batches[1][1] > batches[0][1] + 1000

@@ -126,7 +126,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         },
         StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=LIMITS, clock=network.time))},
         DataDir: {"open": staticmethod(partial(DataDir.open, random_bytes=rng.randbytes))},
-        time: {"monotonic": network.time},
+        time: {"monotonic": network.time, "time_ns": lambda: int((1e9 + network.time()) * 1e9)},
         set_aside: {"time": SimpleNamespace(strftime=time.strftime, gmtime=lambda: time.gmtime(network.time()))},
         wal: {"WalOptions": lambda: LOG},
         secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
