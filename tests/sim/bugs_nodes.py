@@ -68,12 +68,8 @@ def names_of_new_segments_are_not_synced(plant: Planter) -> None:
 @bug(15, tier=2)
 def runs_are_not_counted(plant: Planter) -> None:
     """Requests of a restarted node look like those of its previous run."""
-    original = data_dir._reopen
-
-    def reopen(path: Any, found: Any, ours: Any, files: Any) -> Any:
-        return replace(original(path, found, ours, files), incarnation=found.incarnation)
-
-    plant(data_dir, "_reopen", reopen)
+    original = data_dir._next_run
+    plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
 @bug(12, tier=2, seed=11)
