@@ -25,6 +25,7 @@ from raftkv.server.bootstrap import ask_for_cluster, is_own_cluster
 from raftkv.server.lineage_guard import LOST_DATA
 from raftkv.server.stored_data import read_stored_data
 from raftkv.server.tie_breakers import Credentials, Record, open_record, pattern_of_records
+from raftkv.storage import DataDir
 from raftkv.storage.set_aside import list_set_aside
 from raftkv.transport.discovery import without_data
 
@@ -96,6 +97,8 @@ def _check_set_aside(config: ServerConfig) -> None:
         DataLostError: this member must copy the data of its former peers.
         DataDirError: this member had no peers.
     """
+    if DataDir.identity_in(config.data_dir) is not None:
+        return  # An interrupted rebuild has already given the directory to the new member.
     is_alone = len(config.members_by_name) == 1
     for kept in reversed(list_set_aside(config.data_dir)):
         found = read_stored_data(kept.path)
