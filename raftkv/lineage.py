@@ -26,13 +26,16 @@ from itertools import chain
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from raftkv.pb import peer_pb2
+from google.protobuf.message import DecodeError
+
+from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft.types import Entry, EntryKind
 
 MARK_BYTES: Final = 8
 TERMS_MAX: Final = 1000
 """A lineage keeps its first term and this number of the latest terms. A claim with all of them has 24 kB."""
 UNKNOWN: Final = 0
+_WRITES: Final = ("put", "delete_range", "txn", "lease_revoke", "auth")
 
 
 class Term(NamedTuple):
@@ -103,6 +106,8 @@ class Claim:
         commit_checksum: checksum of the entry at `commit_index`; 0 if the log no longer has this entry.
         write_index: index of the last applied entry that changed keys or users; 0 if there is none.
         write_index_max: the same, but committed entries that are not applied yet count as writes.
+        has_writes: whether the log has a write, committed or not. After a crash, a member might not know that its
+            last entries are committed.
         is_serving: whether the member knows a leader.
         voters: number of voters.
     """
@@ -114,6 +119,7 @@ class Claim:
     commit_checksum: int = 0
     write_index: int = 0
     write_index_max: int = 0
+    has_writes: bool = False
     is_leader: bool = False
     is_serving: bool = False
     voters: int = 0
@@ -143,6 +149,17 @@ def mark_data(mark: int) -> bytes:
     return mark.to_bytes(MARK_BYTES, "big")
 
 
+def is_write(entry: Entry) -> bool:
+    """Return whether an entry might change keys or users."""
+    if entry.kind is not EntryKind.COMMANDS:
+        return False
+    try:
+        commands = store_pb2.CommandBatch.FromString(entry.data).commands
+    except DecodeError:
+        return True
+    return any(command.WhichOneof("operation") in _WRITES for command in commands)
+
+
 def conflict(own: Claim, other: Claim) -> str:
     """Return why two logs belong to different histories; an empty string if nothing shows that they do.
 
@@ -168,6 +185,8 @@ def contains_writes(other: Claim, own: Claim, *, needs_marks: bool) -> bool:
     Equal marks prove this. If the mark of the last write is unknown and `needs_marks` is not set, it is enough that
     `other` has the same founder, and a log that is long enough and does not contradict `own`.
     """
+    if own.has_writes and _differ(own.lineage.founder, other.lineage.founder):
+        return False
     index = own.write_index_max
     if not index:
         return True
@@ -177,6 +196,13 @@ def contains_writes(other: Claim, own: Claim, *, needs_marks: bool) -> bool:
     if ours.mark and theirs.mark:
         return ours.mark == theirs.mark
     return not needs_marks and own.lineage.founder == other.lineage.founder
+
+
+def is_ahead(one: Claim, other: Claim) -> bool:
+    """Return whether `one` has all writes of `other`, and further writes."""
+    if one.has_writes and not other.has_writes and _differ(one.lineage.founder, other.lineage.founder):
+        return True
+    return one.write_index > other.write_index_max and contains_writes(one, other, needs_marks=True)
 
 
 def _differ(one: int, other: int) -> bool:

@@ -4,7 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.lineage import TERMS_MAX, UNKNOWN, Claim, Lineage, Term, conflict, contains_writes, mark_data
+from raftkv.lineage import (
+    TERMS_MAX,
+    UNKNOWN,
+    Claim,
+    Lineage,
+    Term,
+    conflict,
+    contains_writes,
+    is_ahead,
+    is_write,
+    mark_data,
+)
 from raftkv.raft.types import Entry, EntryKind
 
 
@@ -70,6 +81,19 @@ def test_only_a_cluster_that_has_committed_the_last_write_continues_a_member(oth
 
 def test_every_cluster_contains_the_writes_of_a_member_without_writes():
     assert contains_writes(CURRENT, claim((1, 1, 0x95BE), commit=4, write=0), needs_marks=True)
+
+
+def test_a_write_whose_commit_is_unknown_counts_against_a_cluster_with_another_founder():
+    crashed = claim(FIRST, commit=4, last=5, write=0, has_writes=True)
+    empty = claim((1, 1, 0x95BE), commit=4, write=0)
+
+    assert is_ahead(crashed, empty)
+    assert not contains_writes(empty, crashed, needs_marks=False)
+    assert not is_ahead(claim((1, 1, 0x95BE), commit=9, has_writes=True), crashed)
+
+
+def test_an_entry_that_cannot_be_parsed_counts_as_a_write():
+    assert is_write(Entry(1, 1, EntryKind.COMMANDS, b"\xff"))
 
 
 def test_a_lineage_keeps_its_founder_and_the_latest_terms():

@@ -28,7 +28,7 @@ class Roster(_message.Message):
     def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ...) -> None: ...
 
 class Claim(_message.Message):
-    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters")
+    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes")
     LINEAGE_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class Claim(_message.Message):
     IS_LEADER_FIELD_NUMBER: _ClassVar[int]
     IS_SERVING_FIELD_NUMBER: _ClassVar[int]
     VOTERS_FIELD_NUMBER: _ClassVar[int]
+    HAS_WRITES_FIELD_NUMBER: _ClassVar[int]
     lineage: _containers.RepeatedScalarFieldContainer[int]
     term: int
     last_index: int
@@ -49,7 +50,8 @@ class Claim(_message.Message):
     is_leader: bool
     is_serving: bool
     voters: int
-    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ...) -> None: ...
+    has_writes: bool
+    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ..., has_writes: _Optional[bool] = ...) -> None: ...
 
 class ChangeMembersRequest(_message.Message):
     __slots__ = ("cluster_id", "change")

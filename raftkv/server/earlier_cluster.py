@@ -97,14 +97,16 @@ def _check_set_aside(config: ServerConfig) -> None:
         DataLostError: this member must copy the data of its former peers.
         DataDirError: this member had no peers.
     """
-    if DataDir.identity_in(config.data_dir) is not None:
+    all_kept = list_set_aside(config.data_dir)
+    if all_kept and DataDir.identity_in(config.data_dir) is not None:
         return  # An interrupted rebuild has already given the directory to the new member.
-    is_alone = len(config.members_by_name) == 1
-    for kept in reversed(list_set_aside(config.data_dir)):
-        found = read_stored_data(kept.path)
-        if found.identity is None or not (is_alone or found.identity.cluster_id == config.cluster_id):
+    is_alone, own_ids = len(config.members_by_name) == 1, (config.cluster_id, config.cluster_id_of_urls)
+    for kept in reversed(all_kept):
+        with DataDir.locked(config.data_dir):
+            found = read_stored_data(kept.path)
+        if found.identity is None or not (is_alone or found.identity.cluster_id in own_ids):
             continue
-        urls = [url for one in found.members if found.identity.member_id != one.ID for url in one.peerURLs]
+        urls = list(chain(*found.other_peer_urls(config.peer_urls).values()))
         if urls or not is_alone:
             raise DataLostError(f"{config.data_dir}: its data was set aside", peer_urls=urls)
         raise DataDirError(

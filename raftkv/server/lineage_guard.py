@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
-from raftkv.lineage import TERMS_MAX, Claim, conflict, contains_writes
+from raftkv.lineage import TERMS_MAX, Claim, conflict, is_ahead, is_write
 from raftkv.log_once import LogOnce
 from raftkv.node import Node
 from raftkv.node.events import Failed
@@ -233,10 +233,10 @@ class LineageGuard:
         """Apply the rules in this module's docstring."""
         own, membership = self._own(), self._node.raft.membership
         text = f"this member and {name} have different histories: {why}"
-        is_outdated = _is_ahead(other, own)
+        is_outdated = is_ahead(other, own)
         is_smaller = own.is_serving and other.is_serving and own.voters <= other.voters
         is_minority = other.is_serving and not has_quorum(membership, set(membership.members) - self._diverged)
-        if is_outdated or ((is_smaller or is_minority) and not _is_ahead(own, other)):
+        if is_outdated or ((is_smaller or is_minority) and not is_ahead(own, other)):
             text = f"{self._data_dir.path}: {text}"
             self._stop(DivergedError(text, peer_urls=peer_urls, is_final=is_outdated or is_smaller))
         else:
@@ -261,6 +261,7 @@ class LineageGuard:
         # If a term begins with a membership, its mark is in the second entry.
         starts = [start.index + step for start in raft.term_starts(applied_index) for step in (0, 1)]
         entries = [raft.entry(index) for index in starts if index <= raft.last_index]
+        unapplied = map(raft.entry, range(applied_index + 1, raft.last_index + 1))
         return Claim(
             lineage=lineage.after(entries).shortened(terms_max),
             term=raft.term,
@@ -269,15 +270,11 @@ class LineageGuard:
             commit_checksum=_checksum(raft, raft.commit_index),
             write_index=write_index,
             write_index_max=write_index if applied_index >= raft.commit_index else raft.commit_index,
+            has_writes=bool(write_index) or base_index > applied_index or any(map(is_write, unapplied)),
             is_leader=raft.role is RoleName.LEADER,
             is_serving=bool(raft.leader),
             voters=len(raft.membership.voters),
         )
-
-
-def _is_ahead(one: Claim, other: Claim) -> bool:
-    """Whether `one` has all writes of `other`, and further writes."""
-    return one.write_index > other.write_index_max and contains_writes(one, other, needs_marks=True)
 
 
 def _checksum(raft: Raft, index: int) -> int:

@@ -41,10 +41,9 @@ from raftkv.errors import (
     MemberRemovedError,
     RaftkvError,
     RequestError,
-    StorageError,
     Unavailable,
 )
-from raftkv.lineage import UNKNOWN, Claim, conflict, contains_writes
+from raftkv.lineage import Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
 from raftkv.net.listeners.tls import open_peer_tls
 from raftkv.node.members import STILL_RUNS, Members
@@ -59,7 +58,7 @@ from raftkv.server.stored_data import StoredData, read_stored_data
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.alarms import Alarms
 from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
-from raftkv.storage import DataDir, PeerRecords
+from raftkv.storage import DataDir
 from raftkv.storage.peer_records import PeerUrls
 from raftkv.storage.set_aside import list_set_aside, set_aside
 from raftkv.transport.dialing import ClientContext
@@ -81,6 +80,7 @@ FREE_BYTES_MIN = 128 << 20
 NO_ANSWER = "none of them answers"
 NO_LEADER = "they have no quorum"
 REMOVED = "it was removed from their cluster"
+AUTO_REBUILD_OFF = "--auto-rebuild is off"
 OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
 START_OTHERS = (
     "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
@@ -118,14 +118,13 @@ async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
     with DataDir.locked(config.data_dir):
         directory = PinnedDirectory(config.data_dir)
         stored = read_stored_data(config.data_dir)
-        addresses = {*peer_addresses(config), *_addresses(config, _stored_urls(config, stored))}
+        addresses = {*peer_addresses(config), *_addresses(config, stored.other_peer_urls(config.peer_urls))}
         if isinstance(damage, DataLostError):
             addresses.update(map(dial_address, damage.peer_urls))
         if not addresses or config.force_new_cluster:
             raise damage
         if not config.auto_rebuild:
-            is_removed = isinstance(damage, MemberRemovedError)
-            raise damage if is_removed else _with_advice(damage, "--auto-rebuild is off", config.data_dir)
+            raise _with_advice(damage, AUTO_REBUILD_OFF, config.data_dir)
         log.error("%s", damage)
         member, roster = await _Replacement(config, stored, addresses, tls).find(damage)
         directory.check()
@@ -162,7 +161,6 @@ class _Replacement:
         self._config = config
         self._known = stored.identity
         self._claim = stored.claim
-        self._has_writes = stored.last_write is not None
         self._addresses = addresses
         self._tls = tls
 
@@ -175,32 +173,31 @@ class _Replacement:
         while True:
             ours = await self._ask_for_rosters()
             heirs = {address: one for address, one in ours.items() if self._continues(one, damage)}
-            reason = NO_ANSWER
-            if heirs:
+            if not heirs:
+                reason = self._why_no_heir(ours.values(), damage)
+            else:
                 roster = max(heirs.values(), key=freshness)
-                member = self._member_in(MemberTable.of(roster.table))
-                if member is None:
-                    is_removed = isinstance(damage, MemberRemovedError)
-                    raise damage if is_removed else _with_advice(damage, REMOVED, self._config.data_dir)
-                if self._is_new(member):
+                member = self._member_in(roster)
+                if member is not None and self._is_new(member):
                     return member, roster
-                reason = await self._replace(member, roster.cluster_id, heirs)
-                if not reason:
-                    continue
-            elif isinstance(damage, MemberRemovedError) and any(
-                self._member_in(MemberTable.of(one.table)) is None for one in ours.values()
-            ):
-                raise damage
-            elif ours:
-                reason = OTHER_HISTORY if any(map(_serves, ours.values())) else NO_LEADER
+                reason = REMOVED if member is None else await self._replace(member, roster.cluster_id, heirs)
+            if not reason:
+                continue
             has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
-            if reason == STILL_RUNS or (reason == OTHER_HISTORY and has_conflict) or now() > end:
+            if reason in (REMOVED, STILL_RUNS) or (reason == OTHER_HISTORY and has_conflict) or now() > end:
                 raise _with_advice(damage, reason, self._config.data_dir)
             if not is_told and now() > end - QUORUM_WAIT_S + TELL_AFTER_S:
                 advice = _advice(reason, self._config.data_dir)
                 log.warning("waits up to %.0f s for the other members: %s; %s", end - now(), reason, advice)
                 is_told = True
             await asyncio.sleep(ASK_AGAIN_S)
+
+    def _why_no_heir(self, rosters: Collection[peer_pb2.Roster], damage: RaftkvError) -> str:
+        if isinstance(damage, MemberRemovedError) and any(self._member_in(one) is None for one in rosters):
+            return REMOVED
+        if not rosters:
+            return NO_ANSWER
+        return OTHER_HISTORY if any(map(_serves, rosters)) else NO_LEADER
 
     async def _ask_for_rosters(self) -> dict[str, peer_pb2.Roster]:
         """Return the member tables of this member's cluster, by the address of the sender. All members in these tables
@@ -221,21 +218,18 @@ class _Replacement:
         if self._known is None or roster.cluster_id == self._known.cluster_id:
             return bool(roster.cluster_id)
         # This member has created a cluster without writes, and the ID of its former cluster does not follow from the flags.
-        return not self._claim.write_index_max and MemberTable.of(roster.table).has_had(self._known.member_id)
+        is_empty = not (self._claim.has_writes or self._claim.write_index_max)
+        return is_empty and MemberTable.of(roster.table).has_had(self._known.member_id)
 
     def _continues(self, roster: peer_pb2.Roster, damage: RaftkvError) -> bool:
         """Whether the sender of `roster` has all writes of this member."""
         other = Claim.of(roster.claim)
         if not roster.HasField("claim"):  # An earlier release does not describe its log.
             other = replace(other, commit_index=self._claim.commit_index)
-        founders = {other.lineage.founder, self._claim.lineage.founder} - {UNKNOWN}
-        if (
-            self._has_writes and len(founders) > 1
-        ):  # After a crash, a member might not know that its writes are committed.
-            return False
         return contains_writes(other, self._claim, needs_marks=isinstance(damage, DivergedError))
 
-    def _member_in(self, table: MemberTable) -> rpc_pb2.Member | None:
+    def _member_in(self, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
+        table = MemberTable.of(roster.table)
         if self._known is not None:
             return current_member(table, self._known.member_id)
         return next((one for one in table.members if set(one.peerURLs) == set(self._config.peer_urls)), None)
@@ -273,6 +267,8 @@ def _with_advice(damage: RaftkvError, reason: str, data_dir: Path) -> RaftkvErro
     """Return `damage` with a longer text, which tells why this member cannot copy the data from the others, and what to
     do.
     """
+    if isinstance(damage, MemberRemovedError) and reason in (REMOVED, AUTO_REBUILD_OFF):
+        return damage  # Its own text says what to do.
     return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {_advice(reason, data_dir)}")
 
 
@@ -296,17 +292,6 @@ def _addresses(config: ServerConfig, urls: PeerUrls) -> list[str]:
         for name, known in urls.items()
         for url in known
     ]
-
-
-def _stored_urls(config: ServerConfig, stored: StoredData) -> PeerUrls:
-    """Return the peer URLs of the other members from the stored state or, if the state is damaged, from the recorded
-    list of peers.
-    """
-    if stored.members:
-        return peer_urls_of(stored.members, config.peer_urls)
-    with suppress(StorageError):
-        return PeerRecords(config.data_dir).urls
-    return {}
 
 
 async def leave_when_outvoted(

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
-from raftkv.errors import CorruptionError, DataLostError
-from raftkv.lineage import Claim, Lineage, Term
-from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.raft.types import Entry, EntryKind
+from raftkv.errors import CorruptionError, DataLostError, StorageError
+from raftkv.lineage import Claim, Lineage, Term, is_write
+from raftkv.pb import rpc_pb2
+from raftkv.raft.types import EntryKind
+from raftkv.server.membership import peer_urls_of
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
-from raftkv.storage import OS_FILES, DataDir, Identity
+from raftkv.storage import OS_FILES, DataDir, Identity, PeerRecords
+from raftkv.storage.peer_records import PeerUrls
 from raftkv.storage.recovery import LogState, replay
-
-_WRITES: Final = ("put", "delete_range", "txn", "lease_revoke", "auth")
 
 
 @dataclass(slots=True)
@@ -30,6 +30,7 @@ class StoredData:
         revision: the revision of the database, without the last writes in the log; 0 if the database is damaged.
         last_term: the term of the last entry in the log.
         last_write: term and index of the last entry that changes keys or users, committed or not; None if there is none.
+        recorded_urls: the peer URLs of the other members, from a file that survives damage of the database.
     """
 
     identity: Identity | None = None
@@ -38,6 +39,15 @@ class StoredData:
     revision: int = 0
     last_term: int = 0
     last_write: tuple[int, int] | None = None
+    recorded_urls: PeerUrls = field(default_factory=dict)
+
+    def other_peer_urls(self, own: Collection[str]) -> PeerUrls:
+        """Return the peer URLs of the members other than the owner, whose current URLs are `own`."""
+        if not self.members:
+            return self.recorded_urls
+        return peer_urls_of(
+            (one for one in self.members if not self.identity or self.identity.member_id != one.ID), own
+        )
 
 
 def read_stored_data(data_dir: Path) -> StoredData:
@@ -50,6 +60,8 @@ def read_stored_data(data_dir: Path) -> StoredData:
     first_term: Term | None = None
     with suppress(DataLostError):
         found.identity, first_term = DataDir.identity_in(data_dir), DataDir.first_term_in(data_dir)
+    with suppress(StorageError):
+        found.recorded_urls = PeerRecords(data_dir).urls
     # The first term alone shows the cluster's founder.
     lineage = Lineage(() if first_term is None else (first_term,))
     applied_index = write_index = 0 if first_term is None else 1
@@ -66,7 +78,7 @@ def read_stored_data(data_dir: Path) -> StoredData:
     writes = [entry.index for entry in committed if entry.kind is EntryKind.COMMANDS]
     is_complete = has_state and applied_index >= log.base.index
     found.last_term = max(log.last_term, lineage.term_at(commit_index).number)
-    last = next(filter(_is_write, reversed([entry for entry in log.entries if entry.index > applied_index])), None)
+    last = next(filter(is_write, reversed([entry for entry in log.entries if entry.index > applied_index])), None)
     if last is not None:
         found.last_write = (last.term, last.index)
     elif write_index and has_state:
@@ -77,13 +89,9 @@ def read_stored_data(data_dir: Path) -> StoredData:
         commit_index=commit_index,
         write_index=write_index,
         write_index_max=max(writes, default=write_index) if is_complete else commit_index,
+        has_writes=found.last_write is not None,
     )
     return found
-
-
-def _is_write(entry: Entry) -> bool:
-    commands = store_pb2.CommandBatch.FromString(entry.data).commands if entry.kind is EntryKind.COMMANDS else ()
-    return any(command.WhichOneof("operation") in _WRITES for command in commands)
 
 
 def _read_log(path: Path) -> LogState:

@@ -4,13 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.config import ServerConfig
-from raftkv.errors import DivergedError
-from raftkv.lineage import Claim, Lineage, Term
 from raftkv.pb import rpc_pb2
-from raftkv.pb.peer_pb2 import Roster
-from raftkv.server.rebuilding import _Replacement, is_outvoted
-from raftkv.server.stored_data import StoredData
+from raftkv.server.rebuilding import is_outvoted
 from raftkv.state.machine import Alarm
 
 
@@ -34,11 +29,3 @@ def test_a_member_leaves_only_if_a_majority_has_other_data(
     alarms: tuple[Alarm, ...], others: set[int], leaves: bool
 ) -> None:
     assert is_outvoted(1, others, alarms, voters=3) is leaves
-
-
-@pytest.mark.parametrize(("last_write", "continues"), [(None, True), ((1, 5), False)])
-def test_a_write_whose_commit_is_unknown_keeps_a_member_from_copying_another_cluster(last_write, continues):
-    own, other = (Claim(lineage=Lineage((Term(1, 1, mark),)), commit_index=4, last_index=5) for mark in (7, 8))
-    replacement = _Replacement(ServerConfig(), StoredData(claim=own, last_write=last_write), set(), None)
-
-    assert replacement._continues(Roster(claim=other.message()), DivergedError("two clusters")) == continues
