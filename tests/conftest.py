@@ -6,10 +6,6 @@ import signal
 from dataclasses import is_dataclass
 from enum import Enum
 
-import pytest
-
-from tests.long import is_long
-
 PARAMETER_CHARACTERS_MAX = 60
 
 
@@ -19,13 +15,6 @@ def pytest_configure() -> None:
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """`make test` runs `-m "not long"`, `make test-long` runs `-m long`."""
-    for item in items:
-        if is_long(item.nodeid):
-            item.add_marker("long")
 
 
 def pytest_make_parametrize_id(val: object) -> str | None:

@@ -129,6 +129,7 @@ def has_namespaces() -> bool:
     return bool(shutil.which("unshare")) and not subprocess.run([*NAMESPACES, "true"], capture_output=True).returncode
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not has_namespaces(), reason="needs network and mount namespaces")
 def test_pods_scale_from_three_to_five_after_one_has_lost_its_volume(tmp_path: Path) -> None:
     command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path)]

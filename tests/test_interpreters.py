@@ -12,6 +12,8 @@ import pytest
 
 from tests.compat.packages import HOME, FetchError, once, run
 
+pytestmark = pytest.mark.long
+
 PYTHON = "python=3.14"
 FOLDER = HOME / "newest-python"
 MAKE = ("make", f"VENV={FOLDER / 'venv'}", f"PYTHON={FOLDER / 'environment/bin/python'}")

@@ -18,6 +18,8 @@ import yaml
 from raftkv.durations import BOUNDS_S
 from raftkv.server.metrics.names import HELP, OUR_HELP
 
+pytestmark = pytest.mark.long
+
 MONITORING = Path(__file__).parent.parent / "cluster/monitoring"
 RULES = MONITORING / "rules.yml"
 DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())

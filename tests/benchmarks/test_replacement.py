@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from benchmarks.replacement import many_losses
+
+pytestmark = pytest.mark.long
 
 
 def test_random_losses_of_processes_and_disks_lose_no_write_and_no_change_is_undone() -> None:

@@ -19,6 +19,7 @@ def serial_of(file: Path) -> str:
     return str(ssl._ssl._test_decode_cert(str(file))["serialNumber"])  # type: ignore[attr-defined]
 
 
+@pytest.mark.long
 def test_a_cluster_serves_while_its_authority_is_replaced(tmp_path: Path, raftkv: Command) -> None:
     certs = tmp_path / "certs"
     at = f"--dir={certs}"

@@ -14,6 +14,8 @@ from tests.diagnosis.doctor.apart_serve import COMMAND
 from tests.failover.conftest import PATIENT
 from tests.server.process import wait_until
 
+pytestmark = pytest.mark.long
+
 WEEKS_S = 40 * 86_400
 
 

@@ -42,6 +42,7 @@ def test_two_nodes_join_a_single_one_at_the_same_time_and_become_voters(servers)
             assert other.get("k", serializable=True).text == "v"
 
 
+@pytest.mark.long
 def test_a_node_that_joined_stays_the_same_member_when_it_is_restarted_with_other_flags(servers):
     first = start(servers, "n1").ready()
     second = start(servers, "n2", "--join", first.endpoint).ready()
@@ -108,6 +109,7 @@ def test_a_node_that_could_not_start_is_not_added(servers, single, flags, text):
         assert len(kv.members()) == 1
 
 
+@pytest.mark.long
 def test_a_node_that_joined_returns_after_its_database_was_damaged(servers):
     first = start(servers, "n1").ready()
     others = {name: start(servers, name, "--join", first.endpoint).ready() for name in ("n2", "n3")}
@@ -134,6 +136,7 @@ def damage_database(data_dir):
     (data_dir / "state/data.mdb").write_bytes(b"damaged" * 1000)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lose", [shutil.rmtree, damage_database])
 def test_the_first_node_finds_the_others_again_after_it_has_lost_its_data(servers, lose):
     """Its flags name no other node. It must not serve clients as a new cluster."""

@@ -19,6 +19,8 @@ import pytest
 
 from tests.cli.conftest import Command, Etcd, Outcome, etcdctl
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 60.0
 OURS = [sys.executable, "-m", "raftkv"]
 THEIRS = ["etcdctl"]

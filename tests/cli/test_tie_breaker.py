@@ -43,6 +43,7 @@ def test_a_record_is_set_read_by_all_members_and_removed(pair: LocalCluster, raf
     wait_for("cluster without a record", lambda: shown()["address"] == "")
 
 
+@pytest.mark.long
 def test_a_record_that_another_voter_cannot_read_does_not_replace_the_present_one(
     raftkv: Command, tmp_path: Path
 ) -> None:

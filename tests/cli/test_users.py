@@ -7,8 +7,12 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.cli.conftest import Command, Etcd, etcdctl
 from tests.cli.test_differential import identifiers, normalised
+
+pytestmark = pytest.mark.long
 
 ROOT = ["--user", "root:secret"]
 

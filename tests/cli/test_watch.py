@@ -13,6 +13,8 @@ import pytest
 
 from tests.cli.conftest import Etcd, Outcome, etcdctl
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 30.0
 OURS = [sys.executable, "-m", "raftkv"]
 THEIRS = ["etcdctl"]

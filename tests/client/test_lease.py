@@ -134,6 +134,7 @@ def test_the_ttl_of_a_lease_must_be_whole_seconds(ttl: int) -> None:
         kv.lease(ttl)
 
 
+@pytest.mark.long
 def test_a_lease_expires_without_its_owner_but_survives_a_failover() -> None:
     """`python -m tests.client.lease_failovers --kills 50` repeats this, with tighter limits on an idle host."""
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:

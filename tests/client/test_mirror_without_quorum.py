@@ -8,6 +8,8 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.support import PROGRAM_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 def test_a_mirror_can_begin_with_the_state_of_one_node_and_catches_up_later() -> None:
     with LocalCluster.temporary(nodes=2, proxy=False) as cluster:

@@ -244,6 +244,7 @@ def test_a_watch_leaves_a_server_that_does_not_answer_other_calls() -> None:
             cluster.resume(hung)
 
 
+@pytest.mark.long
 def test_a_watch_loses_repeats_and_reorders_no_event_through_leader_kills(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.client.watches.watch_task.BUFFER_BYTES_MAX", 50_000)  # Unread watches pause.
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:

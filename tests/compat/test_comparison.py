@@ -5,10 +5,14 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.compat.comparison import Comparison, compare, details, read_baseline, table
 from tests.compat.differences import EXPECTED, LEFT_OUT
 from tests.compat.results import FAILED, PASSED, SKIPPED, Result, Results, of_junit, of_mocha
 from tests.compat.suites import SUITES
+
+pytestmark = pytest.mark.long
 
 JUNIT = """<testsuites><testsuite>
 <testcase classname="tests.test_kv" name="test_get"/>

@@ -15,6 +15,8 @@ from tests.compat.differential.shrinking import shrink
 from tests.compat.differential.steps import KV, WATCH, Step
 from tests.compat.systems import has_etcd
 
+pytestmark = pytest.mark.long
+
 SECONDS = 12.0
 
 needs_etcd = pytest.mark.skipif(not has_etcd(), reason="etcd is not installed: nothing to compare with")

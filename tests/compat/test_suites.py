@@ -17,6 +17,8 @@ from tests.compat.sessions import results_of
 from tests.compat.suites import SUITES, Suite
 from tests.compat.systems import has_gateway
 
+pytestmark = pytest.mark.long
+
 TOO_LONG = frozenset({"etcd3 (Python)", "aetcd"})
 """Left to `make compat`, because they sleep for a minute and more."""
 

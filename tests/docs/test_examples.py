@@ -13,6 +13,8 @@ from tests.docs.page import Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
 from tests.docs.shell import examples, matches, shell
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 150.0
 """For a whole page on a slow host; it only ends examples that never end."""
 

@@ -38,6 +38,7 @@ def test_a_member_compacts_before_its_history_fills_the_quota(home: Path) -> Non
         assert kv.require("report").text == VALUE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flag", ["--auto-compaction-retention=0", "--limit-history=false"])
 def test_a_member_that_was_told_to_keep_all_history_recovers_without_that_flag(home: Path, flag: str) -> None:
     with raftkv.member(home, linger=0, flags=[QUOTA, flag]) as kv:

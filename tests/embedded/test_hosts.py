@@ -16,6 +16,8 @@ from raftkv.lab.cluster.process import end_all
 from tests.embedded.conftest import Application, Applications, member_of
 from tests.support import free_port, wait_for
 
+pytestmark = pytest.mark.long
+
 HOST = """
 import sys, raftkv
 

@@ -104,6 +104,7 @@ def test_a_killed_member_is_started_again_by_one_of_the_workers(home: Path, appl
     assert [worker.ask() for worker in workers] == ["2", "3", "4"]
 
 
+@pytest.mark.long
 def test_a_member_ends_when_its_workers_were_killed(home: Path, applications: Applications) -> None:
     workers = [applications.start(WORKER, home, 1) for _ in range(2)]
     assert [worker.line() for worker in workers] == ["ready"] * 2
@@ -205,6 +206,7 @@ def test_a_malformed_host_is_refused(home: Path, hosts: str) -> None:
         raftkv.member(home, join=hosts)
 
 
+@pytest.mark.long
 def test_a_member_runs_on_while_its_program_is_replaced(tmp_path: Path, home: Path, applications: Applications) -> None:
     """An upgrade removes the old modules, so the member must have imported all that it needs."""
     package = shutil.copytree(Path(raftkv.__file__).parent, tmp_path / "old" / "raftkv")
@@ -221,6 +223,7 @@ def test_a_member_runs_on_while_its_program_is_replaced(tmp_path: Path, home: Pa
         assert kv.hash_kv()
 
 
+@pytest.mark.long
 def test_a_forked_process_keeps_the_member_running(home: Path, applications: Applications) -> None:
     application = applications.start(FORKING, home)
     assert application.line() == "the parent has left"

@@ -17,6 +17,8 @@ from tests.embedded.conftest import member_of
 from tests.embedded.test_web_application import EXAMPLE, ask, is_up
 from tests.support import free_port, wait_for
 
+pytestmark = pytest.mark.long
+
 SERVERS = ("gunicorn==27.0.1", "uvicorn==0.58.0")
 ASYNC_APPLICATION = """
 import contextlib, os, raftkv.aio

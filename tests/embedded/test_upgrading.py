@@ -21,6 +21,8 @@ from tests.embedded.conftest import Applications, member_of
 from tests.embedded.test_member import WORKER
 from tests.support import WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def older(tmp_path: Path) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.lab.cluster import probe
 from tests.failover.conftest import PATIENT, Start
 from tests.failover.load import load, wait_until, write
@@ -18,6 +20,7 @@ def test_no_write_is_lost_when_the_leader_is_killed_three_times(start_cluster: S
             cluster.restart(leader)
 
 
+@pytest.mark.long
 def test_writes_continue_without_a_pause_when_a_follower_is_killed(start_cluster: Start) -> None:
     cluster = start_cluster(*PATIENT)
     with load(cluster) as traffic:
@@ -29,6 +32,7 @@ def test_writes_continue_without_a_pause_when_a_follower_is_killed(start_cluster
         cluster.restart(follower)
 
 
+@pytest.mark.long
 def test_no_write_is_lost_when_all_nodes_are_killed_at_once(start_cluster: Start) -> None:
     cluster = start_cluster()
     with load(cluster) as traffic:
@@ -39,6 +43,7 @@ def test_no_write_is_lost_when_all_nodes_are_killed_at_once(start_cluster: Start
             write(traffic, 100)
 
 
+@pytest.mark.long
 def test_no_write_is_acknowledged_while_two_of_three_nodes_are_dead(start_cluster: Start) -> None:
     cluster = start_cluster()
     with load(cluster):
@@ -50,6 +55,7 @@ def test_no_write_is_acknowledged_while_two_of_three_nodes_are_dead(start_cluste
         cluster.restart(second)
 
 
+@pytest.mark.long
 def test_a_restarted_node_catches_up_from_a_snapshot_under_load(start_cluster: Start) -> None:
     """With 50 entries kept in the log, a node that missed many needs a snapshot.
 
@@ -68,6 +74,7 @@ def test_a_restarted_node_catches_up_from_a_snapshot_under_load(start_cluster: S
     assert any("installing a snapshot" in line for line in cluster.log_tail(follower, lines=50))
 
 
+@pytest.mark.long
 def test_no_write_fails_when_the_leader_stops(start_cluster: Start) -> None:
     cluster = start_cluster()
     with load(cluster) as traffic:

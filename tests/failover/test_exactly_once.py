@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 import raftkv
 from tests.failover.conftest import Start
 from tests.failover.load import WAIT_S, nodes_agree
+
+pytestmark = pytest.mark.long
 
 WRITERS = 16
 

@@ -10,6 +10,8 @@ from raftkv.lab.cluster import LocalCluster
 from tests.failover.conftest import PATIENT, Start
 from tests.failover.load import REQUEST_S, answer_of, load, term_of, wait_until, write
 
+pytestmark = pytest.mark.long
+
 
 def test_a_cut_off_leader_is_replaced_and_answers_no_linearizable_read(start_cluster: Start) -> None:
     cluster = start_cluster(proxy=True)

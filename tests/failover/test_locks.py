@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import threading
 
+import pytest
+
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.client.test_lease import is_renewed
 from tests.failover.conftest import Start
 from tests.failover.load import wait_until
+
+pytestmark = pytest.mark.long
 
 KILLS = 3
 CLIENTS = 4

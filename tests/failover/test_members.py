@@ -17,6 +17,8 @@ from raftkv.lab.drill.traffic import Traffic
 from tests.failover.conftest import Start
 from tests.failover.load import REQUEST_S, load, wait_until, write
 
+pytestmark = pytest.mark.long
+
 
 def connect(cluster: LocalCluster) -> raftkv.Client:
     return raftkv.connect(",".join(cluster.endpoints.values()), timeout=REQUEST_S)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import grpc
+import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb.drill_pb2 import BreakRequest, BreakResponse, Fault, HealRequest, HealResponse
 from tests.failover.conftest import PATIENT, Start
 from tests.failover.load import load, term_of, wait_until, write
+
+pytestmark = pytest.mark.long
 
 
 def break_disk(cluster: LocalCluster, name: str, fault: Fault, *, duration_s: float = 30.0) -> None:

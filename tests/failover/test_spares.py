@@ -6,9 +6,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from tests.failover.load import load, wait_until, write
 from tests.failover.test_members import members
+
+pytestmark = pytest.mark.long
 
 KEEPING = ("--voters", "3", "--replace-after", "2s")
 

@@ -7,9 +7,13 @@ import subprocess
 import sys
 from typing import Any
 
+import pytest
+
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.support import wait_for
+
+pytestmark = pytest.mark.long
 
 
 def shown(cluster: LocalCluster, field: str) -> Any:

@@ -8,9 +8,13 @@ import sys
 import time
 from typing import Any
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from tests.failover.conftest import Start
 from tests.failover.load import wait_until
+
+pytestmark = pytest.mark.long
 
 COMMAND_S = 30.0
 ENDED = "its previous run ended without a stop"

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 import raftkv
 from tests.server.process import wait_until
 from tests.server.test_data_dir import contents
+
+pytestmark = pytest.mark.long
 
 
 def test_members_keep_their_data_beside_an_empty_cluster_with_the_same_flags(hosts):

@@ -7,6 +7,8 @@ import pytest
 import raftkv
 from tests.server.process import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def test_an_older_copy_stays_refused_however_often_it_is_started(hosts):
     flags = (*hosts.three, "--auto-rebuild=false")

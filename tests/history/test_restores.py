@@ -9,6 +9,8 @@ import pytest
 import raftkv
 from raftkv.state.machine import StateMachine
 
+pytestmark = pytest.mark.long
+
 TOKEN = ("--initial-cluster-token", "second")
 
 

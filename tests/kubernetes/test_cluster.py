@@ -17,6 +17,8 @@ from tests.kubernetes.control_plane import Connection, install
 from tests.kubernetes.load import PODS
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 MANIFEST = Path(__file__).parents[2] / "cluster/kubernetes/raftkv.yaml"
 PLACES = {
     "Service": "/api/v1/namespaces/default/services",

@@ -13,6 +13,8 @@ from tests.compat.packages import FetchError
 from tests.docs.page import ROOT, Page
 from tests.kubernetes.control_plane import install
 
+pytestmark = pytest.mark.long
+
 PACKAGE = "kubernetes-node=1.34.3"
 THIS_HOST = """\
 kubernetesVersion: v1.34.3

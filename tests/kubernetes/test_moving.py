@@ -12,6 +12,8 @@ import pytest
 
 from tests.docs.page import ROOT, Page
 
+pytestmark = pytest.mark.long
+
 SCRIPT = """
 set -eu
 ip link set lo up

@@ -18,6 +18,8 @@ from tests.nemesis.clients import item_of
 from tests.nemesis.faults import FAULTS, Nemesis
 from tests.nemesis.rounds import WAIT_S, play
 
+pytestmark = pytest.mark.long
+
 
 @dataclass(frozen=True, kw_only=True)
 class Deposed:

@@ -15,6 +15,8 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.nemesis.lock import NAME, is_exclusive, tokens_in_order, write
 
+pytestmark = pytest.mark.long
+
 ROUNDS = 2
 WAIT_S = 30.0
 

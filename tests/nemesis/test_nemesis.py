@@ -10,6 +10,8 @@ from tests.nemesis import disks
 from tests.nemesis.faults import FAULTS, SCENARIOS
 from tests.nemesis.rounds import play
 
+pytestmark = pytest.mark.long
+
 DISKS = "disks are slow"
 ROUNDS = {
     "processes die": ["kill-one", "kill-leader", "kill-majority", "kill-and-start"],

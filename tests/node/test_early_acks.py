@@ -213,6 +213,7 @@ def test_a_full_session_gets_no_early_ack(machine: StateMachine, monkeypatch: py
     assert len(told) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(200))
 def test_random_early_acks_equal_the_applied_results(machine: StateMachine, seed: int) -> None:
     rng = random.Random(seed)

@@ -21,6 +21,8 @@ from raftkv.raft import (
 )
 from tests.raft.cluster import Node, change, cluster, voters
 
+pytestmark = pytest.mark.long
+
 SEEDS_PER_TEST = 20
 STEPS = 400
 

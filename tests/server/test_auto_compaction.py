@@ -137,6 +137,7 @@ async def test_only_the_leader_runs_automatic_compaction(tmp_path: Path) -> None
         assert (alone.machine.compact_revision, leader.machine.compact_revision) == (-1, 1)
 
 
+@pytest.mark.long
 def test_automatic_compaction_continues_after_a_failover() -> None:
     with LocalCluster.temporary(nodes=3, proxy=False, flags=("--auto-compaction-retention", "2s")) as cluster:
         cluster.up()

@@ -22,6 +22,8 @@ from tests.server.bursts import burst, memory_bytes
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Serving, servers_in, wait_until
 
+pytestmark = pytest.mark.long
+
 CALLS: Final = 1_000
 PATIENCE_S: Final = 0.5
 """Timeout of a caller. Requests that wait too long are given up."""

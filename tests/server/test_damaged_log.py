@@ -17,6 +17,8 @@ from tests.server.grpc_api import Api
 from tests.server.process import Servers, servers_in
 from tests.support import copy_data_dir
 
+pytestmark = pytest.mark.long
+
 KEYS = 40
 VALUE = b"v" * 100
 

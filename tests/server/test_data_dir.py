@@ -19,6 +19,8 @@ from tests.server.grpc_api import Api
 from tests.server.process import Servers, Serving, servers_in
 from tests.support import copy_data_dir
 
+pytestmark = pytest.mark.long
+
 
 def contents(directory: Path) -> dict[str, tuple[int, list[tuple[int, bytes]]]]:
     """Length and data of every file, except the lock's process id. Preallocated space, such as 256 MiB of the state, is

@@ -9,6 +9,8 @@ from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers, wait_until
 from tests.server.test_flight import events, record
 
+pytestmark = pytest.mark.long
+
 DRILL = "raftkv.drill.Drill"
 
 

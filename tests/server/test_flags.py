@@ -20,6 +20,8 @@ from raftkv.pb import rpc_pb2
 from tests.server.grpc_api import Api
 from tests.server.process import Servers
 
+pytestmark = pytest.mark.long
+
 N1 = "n1=http://127.0.0.1:1"
 
 REFUSED: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {

@@ -17,6 +17,8 @@ from raftkv.storage.flight_file import read_lines
 from tests.server.grpc_api import Api
 from tests.server.process import Servers, Serving, wait_until
 
+pytestmark = pytest.mark.long
+
 
 def record(api: Api, *, bytes_max: int = 0) -> flight_pb2.RecordResponse:
     answer = api.call("raftkv.flight.Flight", "Record", flight_pb2.RecordRequest(bytes_max=bytes_max))

@@ -121,6 +121,7 @@ class Three:
         )
 
 
+@pytest.mark.long
 def test_force_new_cluster_refuses_a_member_of_a_running_cluster(servers: Servers) -> None:
     three = Three(servers)
     three.nodes["n1"].kill()
@@ -132,6 +133,7 @@ def test_force_new_cluster_refuses_a_member_of_a_running_cluster(servers: Server
     assert "allowed when all other members are lost for good" in refusal
 
 
+@pytest.mark.long
 def test_after_force_new_cluster_returning_old_members_stop(servers: Servers) -> None:
     three = Three(servers)
     first, *others = three.nodes.values()

@@ -19,6 +19,8 @@ from raftkv.pb import rpc_pb2
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
 
+pytestmark = pytest.mark.long
+
 MEGABYTE = 1 << 20
 
 MakeDisk = Callable[[int], Path]

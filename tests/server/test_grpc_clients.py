@@ -19,6 +19,8 @@ from tests.server.http2_client import speaking_http2
 from tests.server.leasing import granted
 from tests.server.process import WAIT_S, Servers, Serving, wait_until
 
+pytestmark = pytest.mark.long
+
 MEGABYTE = 1 << 20
 WATCH = "/etcdserverpb.Watch/Watch"
 

@@ -379,6 +379,7 @@ LATE_S = 20.0
 """Two seconds are promised, but the host may be busy with other tests."""
 
 
+@pytest.mark.long
 def test_a_lease_expires_without_its_owner_but_survives_a_failover(tmp_path: Path) -> None:
     """The leader is killed while two leases exist. The one that is not renewed expires in time; the other one stays."""
     with LocalCluster.create(tmp_path / "cluster", proxy=False, with_reaper=True) as cluster:
@@ -435,6 +436,7 @@ def ids_of(api: Api) -> set[int] | None:
     return {status.ID for status in answer.leases}
 
 
+@pytest.mark.long
 def test_leases_and_their_ttl_survive_the_death_of_all_nodes(tmp_path: Path) -> None:
     with LocalCluster.create(tmp_path / "cluster", proxy=False, with_reaper=True) as cluster:
         cluster.start()

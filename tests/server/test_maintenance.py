@@ -21,6 +21,8 @@ from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers, wait_until
 from tests.server.test_etcdctl import etcdctl
 
+pytestmark = pytest.mark.long
+
 MAINTENANCE = "etcdserverpb.Maintenance"
 GET, ACTIVATE, DEACTIVATE = 0, 1, 2
 NONE, NOSPACE, CORRUPT = 0, 1, 2

@@ -21,6 +21,8 @@ from tests.server.grpc_api import Api, Failed
 from tests.server.test_etcdctl import etcdctl
 from tests.server.test_flight import events, record
 
+pytestmark = pytest.mark.long
+
 BAD_TRANSFEREE = Failed("FAILED_PRECONDITION", "etcdserver: bad leader transferee")
 NOT_LEADER = Failed("FAILED_PRECONDITION", "etcdserver: not leader")
 

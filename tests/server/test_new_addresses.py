@@ -7,6 +7,8 @@ import pytest
 import raftkv
 from tests.server.process import Servers, Serving, wait_until
 
+pytestmark = pytest.mark.long
+
 NAMES = ("n1", "n2", "n3")
 
 

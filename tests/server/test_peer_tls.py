@@ -13,6 +13,8 @@ import raftkv
 from tests.certificate_files import Authority
 from tests.server.process import Servers, Serving, servers_in, wait_until
 
+pytestmark = pytest.mark.long
+
 NAMES = ("n1", "n2", "n3")
 
 

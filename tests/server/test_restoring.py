@@ -42,6 +42,8 @@ from tests.server.process import Servers, wait_until
 from tests.server.test_etcdctl import etcdctl
 from tests.state.machine.support import apply, delete, open_machine, put
 
+pytestmark = pytest.mark.long
+
 MAINTENANCE = "etcdserverpb.Maintenance"
 LEASE = 77
 

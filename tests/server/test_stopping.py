@@ -19,6 +19,8 @@ from tests.server.grpc_api import Api, Failed
 from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving, wait_until
 from tests.server.streaming import Stream
 
+pytestmark = pytest.mark.long
+
 STOPS_WITHIN_S = 15.0
 """A stop takes two seconds at most, and longer on a busy host. Service managers wait longer than this."""
 

@@ -16,6 +16,8 @@ from raftkv.transport.snapshot_stream import SNAPSHOT_PATH
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers, Serving
 
+pytestmark = pytest.mark.long
+
 HTTP2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 SEED = 20_240_817
 

@@ -19,6 +19,8 @@ from tests.node.support import member
 from tests.server.process import Servers, Serving
 from tests.support import eventually
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 20.0
 
 

@@ -25,6 +25,8 @@ from tests.server.tls_port import Caller
 from tests.server.watching import watching
 from tests.tls.command import command
 
+pytestmark = pytest.mark.long
+
 Pair = tuple[Path, Path]
 PATHS = {"/v3/kv/range": ("--data", json.dumps({"key": b64(b"k")})), "/health": (), "/metrics": ()}
 """Paths of plain HTTP, with the options of curl for them."""

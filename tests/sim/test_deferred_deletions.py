@@ -8,6 +8,8 @@ from raftkv.state.machine import application
 from raftkv.state.mvcc import commands, store, work_limit
 from tests.sim.tiers import Failure, run_seed
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("seed", range(4))
 def test_members_that_defer_every_deletion_pass_the_simulator(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:

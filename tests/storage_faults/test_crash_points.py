@@ -7,9 +7,13 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.storage_faults.crash_points import crash_at, crash_points
 from tests.storage_faults.driver import ENTRIES_A_TERM, TERMS, donate
 from tests.storage_faults.strace import require_strace
+
+pytestmark = pytest.mark.long
 
 EVERY = 16
 PROMISES_ALL = 1 + TERMS * (3 + ENTRIES_A_TERM) + 3

@@ -14,6 +14,8 @@ from tests.storage_faults.donor import make_member
 from tests.storage_faults.places import places_of
 from tests.support import memory_directory
 
+pytestmark = pytest.mark.long
+
 FLIPS, TRUNCATIONS = 168, 63
 
 USED = (

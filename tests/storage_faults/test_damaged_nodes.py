@@ -21,6 +21,8 @@ from tests.storage_faults.places import Place, places_of
 from tests.storage_faults.small_serve import COMMAND
 from tests.storage_faults.support import has_ended, last_word
 
+pytestmark = pytest.mark.long
+
 REFUSED = ("identity", "peers", "log: middle", "LMDB leaf page", "LMDB large value")
 """Nearly all bits of these places are in use, at the chosen bytes."""
 SERVED = ("flight record", "LMDB free page", "log: unused")

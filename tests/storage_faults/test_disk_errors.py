@@ -17,6 +17,8 @@ from tests.storage_faults.faulty_serve import COMMAND, faults_path
 from tests.storage_faults.strace import require_strace
 from tests.storage_faults.support import last_word
 
+pytestmark = pytest.mark.long
+
 FAULTS = (
     "fdatasync:error=EIO:when=1",
     "fdatasync:error=EIO:when=10+",

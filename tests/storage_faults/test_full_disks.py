@@ -15,6 +15,8 @@ from tests.storage_faults.disks import Disk, disks_at, require_disks
 from tests.storage_faults.donor import copy_tree
 from tests.storage_faults.support import has_ended, last_word
 
+pytestmark = pytest.mark.long
+
 LEFT_BYTES = 512 * 1024
 FLAGS = ("--snapshot-count", "200")
 # Written while a node is down, so that its disk has room for the log but not for the snapshot.

@@ -13,6 +13,8 @@ from raftkv.storage import Wal, WalOptions
 from tests.storage.helpers import entry, save
 from tests.storage_faults.disks import Disk, require_disks, run
 
+pytestmark = pytest.mark.long
+
 OPTIONS = WalOptions(segment_bytes=4 << 20)
 ALLOCATED_AT_ONCE = ("-J", "size=8", "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0")
 

@@ -17,6 +17,8 @@ from tests.storage_faults.conftest import Start
 from tests.storage_faults.support import last_word
 from tests.support import copy_data_dir
 
+pytestmark = pytest.mark.long
+
 
 @contextmanager
 def writes_unknown_to(cluster: LocalCluster, absent: str, *, count: int = 100) -> Iterator[None]:

@@ -6,8 +6,12 @@ import os
 import random
 from pathlib import Path
 
+import pytest
+
 from tests.storage_faults.disks import disks_at, require_disks
 from tests.storage_faults.power_cuts import Summary, live
+
+pytestmark = pytest.mark.long
 
 
 def test_a_simulated_power_cut_loses_unsynced_data_only(tmp_path: Path) -> None:

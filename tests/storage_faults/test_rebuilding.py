@@ -27,6 +27,8 @@ from tests.storage_faults.small_serve import COMMAND
 from tests.storage_faults.support import last_word
 from tests.storage_faults.test_damaged_nodes import REFUSED, damage_of
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:

@@ -5,12 +5,16 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from raftkv.raft.types import HardState
 from raftkv.storage import DataDir, PeerRecords, Wal
 from raftkv.storage import format as fmt
 from tests.state.machine.support import batch, everything, open_machine, put
 from tests.storage_faults import driver
 from tests.storage_faults.donor import copy_tree
+
+pytestmark = pytest.mark.long
 
 ENTRIES = 4
 

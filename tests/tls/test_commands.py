@@ -11,6 +11,8 @@ from tests.support import WAIT_S
 from tests.tls.command import command, interrupted
 from tests.tls.conftest import Site
 
+pytestmark = pytest.mark.long
+
 ANSWERED = [
     ("put a b", "OK"),
     ("get a", ""),

@@ -16,6 +16,8 @@ from tests.tls.certificates import Issued
 from tests.tls.command import command
 from tests.tls.conftest import Site
 
+pytestmark = pytest.mark.long
+
 Changes = dict[str, Any]
 
 

@@ -8,6 +8,8 @@ from tests.versions.clusters import DEADLINE_S, endpoints_of, settle
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, wait_until_ready
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("newer", ["nodes", "client"])
 def test_watches_and_locks_work_between_clients_and_nodes_of_two_versions(

@@ -25,6 +25,8 @@ from tests.versions.conftest import StartCluster
 from tests.versions.contents import Contents, contents_of, write_keys
 from tests.versions.releases import Version, since
 
+pytestmark = pytest.mark.long
+
 AUTH_COMMANDS = (
     "user add root:secret",
     "user grant-role root root",

@@ -19,7 +19,7 @@ from tests.versions.clusters import DEADLINE_S, wait_for_cluster_version
 from tests.versions.contents import Contents, contents_of, write_keys
 from tests.versions.releases import Version, since, wait_until_ready
 
-pytestmark = since("55c204a")
+pytestmark = [pytest.mark.long, since("55c204a")]
 
 
 @contextmanager

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import os
 
+import pytest
+
 from raftkv.lab.cluster.members import replace_member
 from tests.versions.clusters import assert_same_data, connect, make_leader, settle, wait_for_log
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version
+
+pytestmark = pytest.mark.long
 
 LARGE = 100_000
 """Bytes: several HTTP/2 frames, and more than the initial window of a stream."""

@@ -11,6 +11,8 @@ from tests.versions.clusters import assert_same_data, connect, identities, resta
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, since
 
+pytestmark = pytest.mark.long
+
 
 @since("55c204a")
 @pytest.mark.parametrize("newer", ["emptied", "others"])

@@ -9,6 +9,8 @@ import pytest
 
 from tests.versions.releases import RELEASES, unpack
 
+pytestmark = pytest.mark.long
+
 
 def test_a_release_that_is_missing_from_the_history_fails_with_one_line(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "--quiet", str(tmp_path)], check=True)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 import raftkv
 from tests.support import wait_for
 from tests.versions.clusters import DEADLINE_S, connect, endpoints_of, kill_and_start_with
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, since, wait_until_ready
 
-pytestmark = since("55c204a")
+pytestmark = [pytest.mark.long, since("55c204a")]
 
 
 def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION
 from tests.failover.test_tie_breaker import both_may_fail
@@ -18,7 +20,7 @@ from tests.versions.clusters import (
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, since
 
-pytestmark = since("55c204a")
+pytestmark = [pytest.mark.long, since("55c204a")]
 
 
 def wait_until_redundant(pair: LocalCluster) -> None:

@@ -21,6 +21,8 @@ from tests.versions.clusters import (
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, before
 
+pytestmark = pytest.mark.long
+
 
 async def test_a_cluster_is_upgraded_and_downgraded_while_its_leader_is_killed(
     released: Version, today: Version, start_cluster: StartCluster

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from tests.client.scheduling.machine_kills import run_through_kills
+
+pytestmark = pytest.mark.long
 
 KILLS = 3
 

@@ -13,6 +13,8 @@ import pytest
 
 from tests.lab.conftest import SERVER_COMMAND
 
+pytestmark = pytest.mark.long
+
 SCRIPT = Path(__file__).parents[3] / "cluster" / "local.py"
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 

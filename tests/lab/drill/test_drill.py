@@ -22,6 +22,8 @@ from raftkv.storage.data_dir import FORMAT_FILE, DataDir
 from tests.lab.drill.conftest import Begin, Run, everything_is_good, last_line, wait_for_line
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 PATIENCE = ("--max-outage", "60s")
 WAIT_S = 60.0
 

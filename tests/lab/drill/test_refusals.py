@@ -12,6 +12,8 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.lab.drill.conftest import Run, everything_is_good, last_line
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def kv(cluster: LocalCluster) -> Iterator[raftkv.Client]:

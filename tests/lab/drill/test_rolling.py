@@ -18,6 +18,8 @@ from raftkv.lab.drill.rolling import PREFIX, rolling_restart, upgrade
 from raftkv.lab.errors import LabError
 from tests.lab.conftest import MakeCluster
 
+pytestmark = pytest.mark.long
+
 SCRIPT = Path(__file__).parents[3] / "cluster" / "local.py"
 
 

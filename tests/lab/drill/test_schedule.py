@@ -59,6 +59,7 @@ def test_a_drill_is_due_one_interval_after_the_last_one_or_at_once() -> None:
     assert due_at(None, now, every_s=DAY_S, window=parse_window("02:00-03:00")) == moment("2026-12-15T02:00")
 
 
+@pytest.mark.long
 def test_only_one_of_two_schedulers_drills_and_all_nodes_record_the_time(tmp_path: Path) -> None:
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()

@@ -6,9 +6,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from tests.server.gateway.http import Http
 from tests.server.process import wait_until
+
+pytestmark = pytest.mark.long
 
 ROOT = {"name": "root", "password": "secret"}
 

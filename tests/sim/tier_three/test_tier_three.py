@@ -7,6 +7,8 @@ import pytest
 from tests.sim.tier_three.run import Run
 from tests.sim.tiers import Failure, run_seed
 
+pytestmark = pytest.mark.long
+
 SEEDS_PER_TEST = 10
 
 

@@ -13,6 +13,8 @@ from tests.sim.scenario import Result
 from tests.sim.tier_two.run import Run
 from tests.sim.tiers import Failure, run_seed
 
+pytestmark = pytest.mark.long
+
 SEEDS_PER_TEST = 5
 TRACED = 20
 """A seed with crashes, snapshots and membership changes."""

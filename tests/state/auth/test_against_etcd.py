@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from raftkv.pb import auth_pb2, rpc_pb2
 from tests.state.auth import random_beside_etcd
 from tests.state.auth.signing_in import BOTH, READ, WRITE, Side, plain
@@ -161,6 +163,7 @@ def test_key_permissions_are_enforced_as_in_etcd(ours: Side, theirs: Side) -> No
             assert answers[0] == answers[1], (by, request)
 
 
+@pytest.mark.long
 def test_random_users_roles_and_requests_get_etcds_answers(ours: Side, theirs: Side) -> None:
     seen = random_beside_etcd.run(ours, theirs, steps=1_500, seed=1)
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from tests.server.grpc_api import Failed
 from tests.server.process import wait_until
 from tests.state.auth.signing_in import Side
+
+pytestmark = pytest.mark.long
 
 TTL_S = 5
 """Longer than the cluster can be without a leader."""

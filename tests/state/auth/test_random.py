@@ -4,8 +4,12 @@ longer.
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.lab.cluster import LocalCluster
 from tests.state.auth.random_requests import run
+
+pytestmark = pytest.mark.long
 
 
 def test_random_requests_have_exactly_their_users_permissions_through_failovers() -> None:

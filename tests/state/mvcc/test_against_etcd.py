@@ -276,6 +276,7 @@ def sorted_operation(asked: rpc.RequestOp, given: rpc.ResponseOp) -> Any:
     return given.WhichOneof("response"), sorted_answers(request, answer)
 
 
+@pytest.mark.long
 def test_random_operations_on_the_store_get_etcds_answers(oracle: Oracle, tmp_path: Path) -> None:
     """One long history with compactions, during which compacted versions are removed."""
     ours = Ours(tmp_path)

@@ -20,6 +20,8 @@ from raftkv.version import CLUSTER_VERSION
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import apply, compact, delete, get, open_machine, put
 
+pytestmark = pytest.mark.long
+
 USERS = [
     store_pb2.Command(auth=store_pb2.AuthChange(user_add=rpc_pb2.AuthUserAddRequest(name="root", hashedPassword="x"))),
     store_pb2.Command(auth=store_pb2.AuthChange(role_add=rpc_pb2.AuthRoleAddRequest(name="root"))),

@@ -464,6 +464,7 @@ def test_ten_thousand_watches_of_one_key_are_served_in_bounded_steps(driver: Dri
     assert all(len(client.take()) == 100 for client in clients)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(60))
 def test_watches_lose_repeat_and_reorder_no_event_in_random_interleavings(
     store: Store, seed: int, monkeypatch: pytest.MonkeyPatch

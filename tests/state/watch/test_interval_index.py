@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,7 @@ ranges = st.tuples(keys, keys).filter(lambda pair: pair[0] < pair[1])
 steps = st.lists(st.tuples(st.booleans(), ranges, st.integers(0, 2)), max_size=60)
 
 
+@pytest.mark.long
 @given(steps, st.lists(keys, min_size=1, max_size=10))
 @settings(max_examples=300, deadline=None)
 def test_the_interval_index_finds_what_a_scan_finds(
