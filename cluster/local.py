@@ -10,7 +10,7 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 from raftkv.extras import how_to_install
 
 try:
-    from raftkv.cli.cluster import local
+    from raftkv.cli.lab.cluster import local
 except ModuleNotFoundError as error:
     sys.exit(
         f"Error: cluster/local.py needs the server extra: {how_to_install('server')} (no module named {error.name})"

@@ -1,5 +1,5 @@
 """The configuration of one node, which contains the checked values of its flags and cannot be changed.
-`raftkv.cli.node_config` creates the configuration.
+`raftkv.cli.serve.node_config` creates the configuration.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 import yaml
 
-from raftkv.cli.node_config import config_from
-from raftkv.cli.serve import serve
+from raftkv.cli.serve.command import serve
+from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 
 CLUSTER = Path(__file__).parent.parent / "cluster"

@@ -6,7 +6,7 @@
              line                         anywhere)                 the deadline      etcdctl
 
 A command is a short function: it creates a request message from the arguments, sends it, and passes the response to a
-printer (`answers.py`). The modules `requests.py`, `goformat.py` and `printers/` contain only pure functions, which are
+printer (`answers.py`). `etcdctl/requests.py`, `goformat.py` and `printers/` contain only pure functions, which are
 tested without a server. The tests in `tests/cli` run the same command lines with raftkv and with etcdctl, which uses a
 real etcd, and compare the outputs.
 

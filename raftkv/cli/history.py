@@ -80,7 +80,7 @@ def revert(ctx: click.Context, arguments: tuple[str, ...]) -> None:
 
 def revisions_of(connection: Connection, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
     """Return every version of a key since the last compaction, oldest first. A deletion has version 0 and no value."""
-    from raftkv.cli.watch_stream import Following
+    from raftkv.cli.etcdctl.watch_stream import Following
 
     now = connection.range(rpc_pb2.RangeRequest(key=key))
     latest = now.kvs[0].mod_revision if now.kvs else 0

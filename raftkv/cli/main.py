@@ -17,19 +17,19 @@ from raftkv.errors import ConfigError, RaftkvError, Unreachable
 from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
 
 COMMANDS = {
-    "put": Lazy("kv", "put", "Store a value under a key."),
-    "get": Lazy("kv", "get", "Get a key or a range of keys."),
-    "del": Lazy("kv", "delete", "Delete a key or a range of keys."),
+    "put": Lazy("etcdctl.kv", "put", "Store a value under a key."),
+    "get": Lazy("etcdctl.kv", "get", "Get a key or a range of keys."),
+    "del": Lazy("etcdctl.kv", "delete", "Delete a key or a range of keys."),
     "history": Lazy("history", "history", "List the revisions of a key."),
     "revert": Lazy("history", "revert", "Restore the value that a key had at a revision."),
-    "txn": Lazy("txn", "txn", "Read a transaction from stdin, and apply it atomically."),
-    "compaction": Lazy("kv", "compaction", "Delete old versions of all keys before a revision."),
-    "lease": Lazy("lease", "lease", "Manage leases. When a lease expires, its keys are deleted."),
-    "lock": Lazy("lock", "lock", "Hold a distributed lock while a command runs."),
-    "elect": Lazy("elect", "elect", "Take part in an election among clients, or show its leaders."),
-    "watch": Lazy("watch", "watch", "Show changes of keys as they happen."),
-    "endpoint": Lazy("endpoint", "endpoint", "Show the status, health or data hash of each server."),
-    "member": Lazy("member", "member", "List and change the members of the cluster."),
+    "txn": Lazy("etcdctl.txn", "txn", "Read a transaction from stdin, and apply it atomically."),
+    "compaction": Lazy("etcdctl.kv", "compaction", "Delete old versions of all keys before a revision."),
+    "lease": Lazy("etcdctl.lease", "lease", "Manage leases. When a lease expires, its keys are deleted."),
+    "lock": Lazy("etcdctl.lock", "lock", "Hold a distributed lock while a command runs."),
+    "elect": Lazy("etcdctl.elect", "elect", "Take part in an election among clients, or show its leaders."),
+    "watch": Lazy("etcdctl.watch", "watch", "Show changes of keys as they happen."),
+    "endpoint": Lazy("etcdctl.endpoint", "endpoint", "Show the status, health or data hash of each server."),
+    "member": Lazy("etcdctl.member", "member", "List and change the members of the cluster."),
     "cluster-size": Lazy(
         "cluster_size", "cluster_size", "Set the number of voting members; additional members are spares."
     ),
@@ -38,35 +38,39 @@ COMMANDS = {
         "tie_breaker",
         "Manage the tie-breaker, which lets half of the members continue when the other half fails.",
     ),
-    "move-leader": Lazy("leader", "move_leader", "Transfer the leadership to another member."),
-    "auth": Lazy("auth", "auth", "Enable or disable authentication."),
-    "user": Lazy("user", "user", "Manage users and their roles."),
-    "role": Lazy("role", "role", "Manage roles and their permissions."),
+    "move-leader": Lazy("etcdctl.leader", "move_leader", "Transfer the leadership to another member."),
+    "auth": Lazy("etcdctl.auth", "auth", "Enable or disable authentication."),
+    "user": Lazy("etcdctl.user", "user", "Manage users and their roles."),
+    "role": Lazy("etcdctl.role", "role", "Manage roles and their permissions."),
     "cert": Lazy("cert", "cert", "Create and renew certificates for TLS."),
-    "snapshot": Lazy("snapshot", "snapshot", "Save, check and restore snapshots."),
+    "snapshot": Lazy("etcdctl.snapshot", "snapshot", "Save, check and restore snapshots."),
     "data": Lazy("data", "data", "Show the data of a stopped member, set it aside, or put it back."),
-    "defrag": Lazy("maintenance", "defrag", "Defragment databases: return free pages to the file system."),
-    "alarm": Lazy("maintenance", "alarm", "List and clear alarms."),
-    "check": Lazy("check", "check", "Test the performance of the cluster."),
+    "defrag": Lazy("etcdctl.maintenance", "defrag", "Defragment databases: return free pages to the file system."),
+    "alarm": Lazy("etcdctl.maintenance", "alarm", "List and clear alarms."),
+    "check": Lazy("etcdctl.check", "check", "Test the performance of the cluster."),
     "downgrade": Lazy(
-        "downgrade",
+        "etcdctl.downgrade",
         "downgrade",
         "Downgrade to an older etcd version. The server rejects every downgrade.",
         is_hidden=True,
     ),
-    "make-mirror": Lazy("mirror", "make_mirror", "Copy all keys to another cluster, and then all later changes."),
+    "make-mirror": Lazy(
+        "etcdctl.mirror", "make_mirror", "Copy all keys to another cluster, and then all later changes."
+    ),
     "migrate": Lazy(
-        "migrate", "migrate", "Copy the keys and users of a running etcd cluster, and then all later changes."
+        "migrate.command", "migrate", "Copy the keys and users of a running etcd cluster, and then all later changes."
     ),
-    "doctor": Lazy("doctor", "doctor", "Find problems that would turn the next failure into an outage."),
-    "top": Lazy("top", "top", "Show the live state of the cluster in the terminal."),
-    "why": Lazy("why", "why", "Explain why the leader changed: cause, votes and outage."),
-    "serve": Lazy("serve", "serve", "Run a node of a cluster, or a single server.", extra=EXTRA_BY_COMMAND["serve"]),
+    "doctor": Lazy("diagnosis.doctor", "doctor", "Find problems that would turn the next failure into an outage."),
+    "top": Lazy("diagnosis.top", "top", "Show the live state of the cluster in the terminal."),
+    "why": Lazy("diagnosis.why", "why", "Explain why the leader changed: cause, votes and outage."),
+    "serve": Lazy(
+        "serve.command", "serve", "Run a node of a cluster, or a single server.", extra=EXTRA_BY_COMMAND["serve"]
+    ),
     "demo": Lazy(
-        "demo", "demo", "Kill the leader of a test cluster, and count lost writes.", extra=EXTRA_BY_COMMAND["demo"]
+        "lab.demo", "demo", "Kill the leader of a test cluster, and count lost writes.", extra=EXTRA_BY_COMMAND["demo"]
     ),
-    "cluster": Lazy("cluster", "local", "Run a test cluster on this machine.", extra=EXTRA_BY_COMMAND["cluster"]),
-    "drill": Lazy("drill", "drill", "Test a failover on a running cluster."),
+    "cluster": Lazy("lab.cluster", "local", "Run a test cluster on this machine.", extra=EXTRA_BY_COMMAND["cluster"]),
+    "drill": Lazy("lab.drill", "drill", "Test a failover on a running cluster."),
     "version": Lazy("version", "version", "Show the versions of raftkv and of etcd's API."),
     "completion": Lazy("completion", "completion", "Print a completion script for a shell."),
 }

@@ -41,7 +41,7 @@ def show(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """
     settings = _settings(ctx, arguments, count=0)
 
-    from raftkv.cli.reports import Reports
+    from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.tie_breaker import described, described_as_json
 
     with Reports(settings) as reports:

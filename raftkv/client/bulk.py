@@ -15,7 +15,7 @@ from typing import Final, SupportsIndex
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
-from raftkv.client.expiring import checked_lifetime
+from raftkv.client.ttl_leases import checked_lifetime
 from raftkv.client.operation import Operation
 from raftkv.client.sending import Sender, Sent
 from raftkv.client.values import KeyValue, TxnResult

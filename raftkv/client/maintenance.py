@@ -11,7 +11,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Final
 
-from raftkv.client.coordination.home import outwait
+from raftkv.client.coordination.loop_tasks import outwait
 from raftkv.client.operation import Kind, Operation
 from raftkv.client.sending import SendingClient, blocking
 from raftkv.client.snapshot_file import SnapshotFile, Writable, written_whole

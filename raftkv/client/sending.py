@@ -22,10 +22,10 @@ from weakref import WeakValueDictionary
 
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
-from raftkv.client.coordination.home import AsyncHome, EngineProvider, outwait
+from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
 from raftkv.client.coordination.local_turn import Caller, Contention, this_task
-from raftkv.client.counting import Counters
-from raftkv.client.expiring import ExpiryLeases, checked_lifetime
+from raftkv.client.counters import Counters
+from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.client.limits import Limits, checked_timeout
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import check_threads

@@ -170,7 +170,7 @@ def _supervisor(
         raise ConfigError(
             f"raftkv.member needs the packages of a node, and {error.name} is missing: {how_to_install('server')}"
         ) from None
-    from raftkv.embedded.home import Home, Settings
+    from raftkv.embedded.directory import Home, Settings
     from raftkv.embedded.supervisor import Supervisor
 
     if not _CLUSTER.fullmatch(cluster):

@@ -21,16 +21,16 @@ from typing import Any, Final
 
 import click
 
-from raftkv.cli.join import client_to_join
-from raftkv.cli.log_format import LOG_LEVELS, log_formatter
 from raftkv.cli.main import error_line
-from raftkv.cli.node_config import config_from
-from raftkv.cli.node_process import run, run_loop
-from raftkv.cli.serve import ParsedFlag, ServeCommand, serve
+from raftkv.cli.serve.command import ParsedFlag, ServeCommand, serve
+from raftkv.cli.serve.join import client_to_join
+from raftkv.cli.serve.log_format import LOG_LEVELS, log_formatter
+from raftkv.cli.serve.node_config import config_from
+from raftkv.cli.serve.node_process import run, run_loop
 from raftkv.config import ServerConfig
-from raftkv.embedded.attendance import Attendance
-from raftkv.embedded.founding import address_towards, cluster_to_join, is_this_host, own_url, why_alone, why_foreign
-from raftkv.embedded.home import Home, Settings
+from raftkv.embedded.workers import Attendance
+from raftkv.embedded.create_or_join import address_towards, cluster_to_join, is_this_host, own_url, why_alone, why_foreign
+from raftkv.embedded.directory import Home, Settings
 from raftkv.errors import ConfigError, RaftkvError, RequestError
 from raftkv.net.addresses import host_of, port_of, url_of
 from raftkv.node import Node

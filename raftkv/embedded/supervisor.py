@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any, Final
 from raftkv.client.limits import DEFAULT_TIMEOUT_S
 from raftkv.client.synchronous import Client
 from raftkv.client.transport.login import Login
-from raftkv.embedded.home import Home, Settings
+from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
 from raftkv.errors import MemberStartError, PermissionDenied, RequestError
 from raftkv.lab.cluster.logs import tail

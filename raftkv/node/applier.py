@@ -36,7 +36,7 @@ from raftkv.node.events import (
 )
 from raftkv.raft.types import Entry, NodeId, SnapshotMeta
 from raftkv.state.machine import AppliedBatch, Postponed, StateMachine
-from raftkv.state.machine.pacing import PAUSE_S, QUIET_S
+from raftkv.state.machine.compaction_pace import PAUSE_S, QUIET_S
 
 IDLE_WAIT_S = 0.5
 """If no job arrives within this number of seconds, the state machine's thread checks whether a commit or a compaction

@@ -130,8 +130,10 @@ def etcd_pair(tmp_path: Path) -> Iterator[tuple[Etcd, Etcd]]:
 def busy_host(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes doctor ignore slow disks, which are normal on a busy host, and gives the nodes more time to answer."""
     monkeypatch.setattr("raftkv.diagnosis.doctor.machines.SYNC_SLOW_S", math.inf)
-    monkeypatch.setattr("raftkv.cli.reports.ANSWER_WAIT_S", PATIENCE_S)
-    monkeypatch.setattr("raftkv.cli.reports.DIAL_WAIT_S", 3.0)  # Also the time for which refused connections are tried.
+    monkeypatch.setattr("raftkv.cli.diagnosis.reports.ANSWER_WAIT_S", PATIENCE_S)
+    monkeypatch.setattr(
+        "raftkv.cli.diagnosis.reports.DIAL_WAIT_S", 3.0
+    )  # Also the time for which refused connections are tried.
 
 
 @pytest.fixture

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftkv.cli import lease, member_replace
+from raftkv.cli.etcdctl import lease, member_replace
+from raftkv.cli.etcdctl.lock import CommandFailed, run_holding
 from raftkv.cli.exits import Failure
-from raftkv.cli.lock import CommandFailed, run_holding
 from raftkv.errors import (
     LEARNER_NOT_READY,
     NO_LEADER,

@@ -11,7 +11,7 @@ import pytest
 
 import raftkv
 from tests.cli.conftest import Command
-from tests.cli.test_join import start
+from tests.cli.serve.test_join import start
 from tests.server.process import Servers, servers_in, wait_until
 
 

@@ -18,9 +18,9 @@ import pytest
 
 import raftkv as library
 from raftkv.aio import connect
-from raftkv.cli import migrate_run
-from raftkv.cli.migrate_copy import Change, Copy, operations_of, together
-from raftkv.cli.migrate_run import Migration
+from raftkv.cli.migrate import run as migrate_run
+from raftkv.cli.migrate.copying import Change, Copy, operations_of, together
+from raftkv.cli.migrate.run import Migration
 from raftkv.cli.options import Settings
 from raftkv.client import AsyncClient, KeyValue, WatchBatch, WatchEvent
 from raftkv.errors import Compacted, DeadlineExceeded, Unavailable

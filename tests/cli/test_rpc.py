@@ -11,9 +11,9 @@ import grpc
 import pytest
 
 from raftkv.cli.clients import client_of
+from raftkv.cli.etcdctl.watch_stream import Following
 from raftkv.cli.options import Settings
 from raftkv.cli.rpc import Connection
-from raftkv.cli.watch_stream import Following
 from raftkv.errors import Compacted, ConfigError, DeadlineExceeded, NotFound, Outcome, ResourceExhausted, Unavailable
 from raftkv.pb import rpc_pb2
 from tests.cli.conftest import Command, etcdctl, running_etcd

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.cli.reports import Reports
+from raftkv.cli.diagnosis.reports import Reports
 from raftkv.lab.cluster import LocalCluster
 from tests.cli.conftest import Command
 from tests.diagnosis.doctor.reports import cluster_of

@@ -10,7 +10,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from raftkv.client.coordination.home import AsyncHome
+from raftkv.client.coordination.loop_tasks import AsyncHome
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.operation import Operation
 from raftkv.errors import UNKNOWN_LOGIN, RequestError

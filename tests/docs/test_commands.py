@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from raftkv.cli.etcd_flags import names_by_reason
+from raftkv.cli.serve.etcd_flags import names_by_reason
 from tests.docs.cli import all_commands, context_of, flags_of, follow, subcommands
 from tests.docs.page import ROOT, Page, pages
 

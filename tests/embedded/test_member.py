@@ -40,7 +40,7 @@ os.waitpid(child, 0)
 
 CLOSING_DURING_FORK = """
 import os, socket, sys, threading
-from raftkv.embedded.home import Home, Settings
+from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.supervisor import Supervisor
 
 def close_now():
@@ -303,7 +303,7 @@ def fork_once_more():
 
 other = threading.Thread(target=fork)
 os.register_at_fork(before=fork_once_more)  # Python calls this after the handlers of raftkv, which is imported later.
-from raftkv.embedded.home import Home, Settings
+from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.supervisor import Supervisor
 
 member = Supervisor(Home.create(sys.argv[1]), Settings(linger_s=0))

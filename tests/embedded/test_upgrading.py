@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.embedded.home import Home, Settings
+from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.supervisor import Supervisor
 from raftkv.embedded.upgrading import is_newer
 from raftkv.lab.cluster.process import ProcessRef

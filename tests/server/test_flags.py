@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from raftkv.cli import serve
 from raftkv.cli.main import run
+from raftkv.cli.serve import command as serve
 from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2
 from tests.server.grpc_api import Api

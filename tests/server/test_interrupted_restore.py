@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.cli.node_config import config_from
-from raftkv.cli.serve import serve
+from raftkv.cli.serve.command import serve
+from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.server.restoring import restore, snapshot_of_member

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.cli.systemd import Systemd
+from raftkv.cli.serve.systemd import Systemd
 from tests.node.support import member
 from tests.server.process import Servers, Serving
 from tests.support import eventually

@@ -10,7 +10,7 @@ from signal import SIGSTOP
 import pytest
 
 import raftkv
-from raftkv.embedded.home import Home
+from raftkv.embedded.directory import Home
 from raftkv.embedded.upgrading import KEY as REPLACING_KEY
 from raftkv.lab.cluster.process import end_all
 from tests.embedded.conftest import member_of

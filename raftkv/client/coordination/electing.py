@@ -14,7 +14,7 @@ from typing import Self
 
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.coordination.home import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import in_a_thread

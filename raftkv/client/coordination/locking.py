@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, Self
 
 from raftkv.client.calls import Key
-from raftkv.client.coordination.home import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import AsyncLease, checked_wait
 from raftkv.client.coordination.leasing_sync import Lease, in_a_thread

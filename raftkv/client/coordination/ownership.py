@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from raftkv.client.coordination.home import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine

@@ -33,7 +33,7 @@ from typing import Any, Final, Literal, Protocol, Self, get_args
 
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.coordination.home import repeated
+from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from raftkv.client import calls
-from raftkv.client.coordination.home import CLEANUP_S
+from raftkv.client.coordination.loop_tasks import CLEANUP_S
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.sending import Sender

@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Generic, TypeVar
 
 from raftkv.client.calls import Key
-from raftkv.client.coordination.home import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_turn import Caller, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock

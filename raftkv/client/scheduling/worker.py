@@ -16,7 +16,7 @@ from operator import index
 from typing import Final, TypeVar
 
 from raftkv.client import calls
-from raftkv.client.coordination.home import EngineProvider, repeated
+from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.operation import Operation

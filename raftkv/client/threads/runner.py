@@ -31,7 +31,7 @@ from raftkv.errors import Cancelled, Outcome
 from raftkv.net.client_tls import ClientTls
 
 if TYPE_CHECKING:
-    from raftkv.client.coordination.home import LoopTask
+    from raftkv.client.coordination.loop_tasks import LoopTask
 
 T = TypeVar("T")
 

@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import Any, Final, Literal, Self, TypeVar
 
 from raftkv.client.calls import Key, range_request, to_bytes
-from raftkv.client.coordination.home import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.limits import checked_patience
 from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages

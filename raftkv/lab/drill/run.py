@@ -20,7 +20,7 @@ from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
 from raftkv.lab.drill.report import keep_result
 from raftkv.lab.drill.target import Target, common_hash, require_healthy, wait_until_healthy, wait_until_redundant
 from raftkv.lab.drill.verdict import Mark, Round, hashes_in_words, judge
-from raftkv.lab.drill.watch import LeaderTracker
+from raftkv.lab.drill.leader_tracker import LeaderTracker
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
 

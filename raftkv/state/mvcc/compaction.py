@@ -15,7 +15,7 @@ cursor moves to the key's next version. After the versions of a slice were delet
 deleted together.
 
 The progress of the removal differs between nodes, but results of reads and hashes do not. The module
-`raftkv.state.machine.pacing` decides when the next slice of compacted records is removed.
+`raftkv.state.machine.compaction_pace` decides when the next slice of compacted records is removed.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from raftkv.lab.drill.faults import move_leader
 from raftkv.lab.drill.options import DrillError
 from raftkv.lab.drill.target import Member, Target, discover, require_healthy
 from raftkv.pb import rpc_pb2
-from tests.cli.test_member import Lagging
+from tests.cli.etcdctl.test_member import Lagging
 from tests.cli.test_rpc import listening
 
 TARGET = Target(

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from raftkv.cli import join, node_process
+from raftkv.cli.serve import join, node_process
 from raftkv.errors import Unavailable
 from raftkv.net.listeners import listener
 from raftkv.node import ApplyQueue

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raftkv.cli import node_process
+from raftkv.cli.serve import node_process
 from raftkv.config import ServerConfig
 from raftkv.errors import DataLostError, RaftkvError
 from raftkv.node import Node

@@ -1,0 +1,145 @@
+"""`raftkv doctor`: finds problems that would turn the next failure into an outage, and checks whether the cluster can
+continue without a given member.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import click
+
+from raftkv.cli.exits import Exit, Failure, bad_arguments, unsupported_format
+from raftkv.cli.lazy import command
+from raftkv.cli.options import Duration, flag, settings_of
+
+if TYPE_CHECKING:
+    from raftkv.cli.diagnosis.reports import Reports
+    from raftkv.diagnosis.doctor.cluster import Cluster, Member
+    from raftkv.diagnosis.doctor.quorum import StopVerdict
+
+CANNOT_TELL = Exit.USAGE
+"""Exit code of `raftkv doctor` if no member answers, if --may-stop has no result, or if there is a finding of the
+highest severity.
+"""
+ASK_AGAIN_S = 1.0
+
+EXAMPLES = """
+raftkv doctor                                   prints one line if the cluster is healthy
+raftkv doctor --json
+raftkv doctor || page-somebody                  alert somebody if there is a problem
+raftkv doctor --may-stop n2 && ssh n2 reboot    reboot n2 if the cluster can continue without it
+raftkv doctor --may-stop n2 --wait 10m          wait up to ten minutes until the cluster can continue without n2
+"""
+
+
+@command("doctor", "", examples=EXAMPLES)
+@click.option(
+    "--may-stop", metavar="MEMBER", help="Only check whether the cluster can continue without this member (name or ID)."
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Duration(),
+    help="With --may-stop: maximum time to wait until the cluster can continue without the member.",
+)
+@flag("--json", "as_json", help="Print JSON, as with -w json.")
+def doctor(
+    ctx: click.Context, arguments: tuple[str, ...], may_stop: str | None, wait_s: float | None, as_json: bool
+) -> None:
+    """Find problems that would turn the next failure into an outage.
+
+    The command first checks whether the failure of a single host, disk, address or zone would cost the cluster its
+    quorum. The command also finds other problems that can delay or prevent a failover. For each problem, the output has
+    an explanation and a command that fixes it.
+
+    Exit code 0: no problems; 1: the next failure would have consequences; 2: the next failure would stop the service,
+    the service has already stopped, or no member answers.
+    """
+    settings = settings_of(ctx)
+    if arguments:
+        raise bad_arguments("doctor command does not accept argument")
+    if wait_s is not None and may_stop is None:
+        raise bad_arguments("--wait is for --may-stop")
+    if settings.write_out not in ("simple", "json"):
+        raise unsupported_format(settings.write_out)
+    as_json |= settings.write_out == "json"
+
+    from raftkv.cli.diagnosis.reports import Reports
+    from raftkv.diagnosis.doctor.spares import replacements
+    from raftkv.diagnosis.why.timeline import merge
+
+    with Reports(settings) as reports:
+        try:
+            if may_stop is not None:
+                ctx.exit(_show_verdict(*verdict_within(wait_s or 0.0, reports, may_stop), as_json))
+            cluster = reports.ask()
+        except Failure as failure:
+            raise Failure(failure.message, CANNOT_TELL) from None
+        if any(member.answer is None and not member.is_voter for member in cluster.members):
+            cluster = replace(cluster, replaced=replacements(merge(reports.records()), time.time()))
+    ctx.exit(_examine(cluster, as_json))
+
+
+def _examine(cluster: Cluster, as_json: bool) -> int:
+    """Print the problems that were found, and return the exit code."""
+    from raftkv.diagnosis.doctor.finding import Level
+    from raftkv.diagnosis.doctor.summary import examine, summary
+
+    findings = examine(cluster)
+    if as_json:
+        click.echo(json.dumps(summary(cluster)))
+    elif not findings:
+        more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
+        click.echo(f"healthy: {cluster.name_of(cluster.leader)} leads {len(cluster.members)} members, {more}")
+    else:
+        for finding in findings:
+            click.echo(click.style(finding.what, fg="red" if finding.level is Level.CRITICAL else "yellow", bold=True))
+            click.echo(f"    {finding.why}")
+            click.echo(f"    {click.style(finding.mend, fg='cyan')}")
+    return max((finding.level for finding in findings), default=0)
+
+
+def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, StopVerdict]:
+    """Return whether the cluster can continue without a member. If the cluster cannot continue without the member now,
+    but might be able to later, the check is repeated for up to `wait_s` seconds.
+
+    Raises:
+        Failure: the members do not answer, or no member has this name.
+    """
+    from raftkv.cli.diagnosis.reports import NoAnswer
+    from raftkv.diagnosis.doctor.quorum import may_stop
+
+    end = time.monotonic() + wait_s
+    told = ""
+    while True:
+        try:
+            cluster = reports.ask()
+        except NoAnswer as failure:
+            if time.monotonic() >= end:
+                raise
+            why = failure.message
+        else:
+            member = cluster.named(name)
+            if member is None:
+                allowed = ", ".join(one.name for one in cluster.members)
+                raise Failure(f'invalid value for --may-stop: no member "{name}"; allowed: {allowed}')
+            verdict = may_stop(cluster, member)
+            if verdict.may_stop or verdict.is_final or time.monotonic() >= end:
+                return member, verdict
+            why = verdict.why
+        if why != told:
+            click.echo(f"waiting: {why}", err=True)
+            told = why
+        time.sleep(ASK_AGAIN_S)
+
+
+def _show_verdict(member: Member, verdict: StopVerdict, as_json: bool) -> int:
+    """Print whether a member may be stopped, and return the exit code."""
+    if as_json:
+        click.echo(json.dumps({"member": member.name, "may_stop": verdict.may_stop, "why": verdict.why}))
+    else:
+        click.echo(f"{member.name} {'may' if verdict.may_stop else 'must not'} be stopped: {verdict.why}")
+    return Exit.OK if verdict.may_stop else Exit.FAILED

@@ -1,0 +1,93 @@
+"""`raftkv elect`: takes part in an election until a signal arrives, or shows the leaders of an election.
+
+`raftkv elect` has the same syntax, output and exit codes as `etcdctl elect`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.lazy import command
+from raftkv.cli.options import Settings, flag, settings_of
+from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible, key_as_it_is
+
+if TYPE_CHECKING:
+    from raftkv.client import Election
+
+EXAMPLES = """
+raftkv elect primary 10.0.0.7:5432              wait to be elected, and lead until Ctrl-C
+raftkv elect -l primary                         show the current leader and all later ones
+"""
+
+
+@command("elect", "NAME [PROPOSAL]", examples=EXAMPLES)
+@flag("-l", "--listen", help="Show the leaders of the election without taking part in it.")
+def elect(ctx: click.Context, /, arguments: tuple[str, ...], listen: bool) -> None:
+    """Take part in the election NAME with the value PROPOSAL. After being elected, stay the leader until Ctrl-C. With
+    -l, show the current leader's proposal, and the proposals of all later leaders.
+    """
+    settings = settings_of(ctx)
+    if not 1 <= len(arguments) <= 2:
+        raise bad_arguments("elect takes one election name argument and an optional proposal argument")
+    if len(arguments) == 1 and not listen:
+        raise bad_arguments("no proposal argument but -l not set")
+    if len(arguments) == 2 and listen:
+        raise bad_arguments("proposal given but -l is set")
+
+    from raftkv.cli.clients import client_of
+    from raftkv.cli.printers import printer
+
+    show = printer(settings, "get")
+    with client_of(settings) as client:
+        election = client.election(os.fsencode(arguments[0]), ttl=DEFAULT_TTL_S)
+        if listen:
+            # Check that a server answers, because the wait for the first leader of the election has no time limit.
+            key_as_it_is(settings, os.fsencode(arguments[0]) + b"/")
+            _listen(settings, election, show)
+        else:
+            _lead(settings, election, os.fsencode(arguments[1]), show)
+
+
+def _listen(settings: Settings, election: Election, show: Callable[[Any], None]) -> None:
+    from raftkv.pb import mvcc_pb2, rpc_pb2
+
+    last_key = b""
+    try:
+        with interruptible():
+            for item in election.observe():
+                answer = rpc_pb2.RangeResponse(header=key_as_it_is(settings, item.key).header)
+                if item.key == last_key:  # The same leader has changed its proposal.
+                    answer.header.revision = item.mod_revision
+                last_key = item.key
+                answer.kvs.append(
+                    mvcc_pb2.KeyValue(
+                        key=item.key,
+                        value=item.value,
+                        create_revision=item.create_revision,
+                        mod_revision=item.mod_revision,
+                        version=item.version,
+                        lease=item.lease,
+                    )
+                )
+                show(answer)
+    except Interrupted:
+        return
+
+
+def _lead(settings: Settings, election: Election, proposal: bytes, show: Callable[[Any], None]) -> None:
+    try:
+        with interruptible():
+            election.campaign(proposal)
+            show(key_as_it_is(settings, election.key))
+            election.lost.wait()
+    except Interrupted:
+        if not election.is_leader:
+            raise Failure("context canceled") from None
+        election.resign()
+    else:
+        raise Failure("elect: session expired")

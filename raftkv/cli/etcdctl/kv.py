@@ -1,0 +1,165 @@
+"""`raftkv put|get|del|compaction`."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import click
+
+from raftkv.cli.answers import show_answer
+from raftkv.cli.etcdctl import requests
+from raftkv.cli.exits import bad_arguments
+from raftkv.cli.lazy import command
+from raftkv.cli.options import Integer, OneOf, flag, settings_of
+from raftkv.pb import rpc_pb2
+
+PUT_EXAMPLES = """
+raftkv put greeting hello
+raftkv put greeting -- -starts-with-a-dash
+cat photo.jpg | raftkv put photo                read the value from stdin
+raftkv put greeting hi --prev-kv                also print the previous value
+"""
+GET_EXAMPLES = """
+raftkv get greeting
+raftkv get users/ --prefix --limit 10
+raftkv get a m                                  all keys from a (inclusive) to m (exclusive)
+raftkv get users/ --prefix --sort-by MODIFY --order DESCEND --keys-only
+raftkv get greeting --rev 4                     the value at revision 4
+raftkv get users/ --prefix --count-only
+raftkv get greeting --print-value-only
+raftkv get greeting --rev 4 --raw | raftkv put greeting
+"""
+DEL_EXAMPLES = """
+raftkv del greeting
+raftkv del users/ --prefix --prev-kv
+raftkv del a m                                  all keys from a (inclusive) to m (exclusive)
+"""
+COMPACTION_EXAMPLES = """
+raftkv compaction 1234
+raftkv compaction 1234 --physical --command-timeout 1m
+"""
+
+
+@command("put", "KEY [VALUE]", examples=PUT_EXAMPLES)
+@click.option(
+    "--lease",
+    type=Integer(base=16, what="a lease ID in hexadecimal"),
+    default="0",
+    help="Hexadecimal ID of the lease to attach to the key.",
+)
+@flag("--prev-kv", help="Also print the previous key-value pair.")
+@flag("--ignore-value", help="Update the key without changing its value.")
+@flag("--ignore-lease", help="Update the key without changing its lease.")
+def put(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) -> None:
+    """Store a value under a key.
+
+    If VALUE is not given, the value is read from stdin. Write '--' before a value that begins with '-'.
+    """
+    settings = settings_of(ctx)
+    from_stdin = len(arguments) == 1 and not options["ignore_value"]
+    request = requests.put_request(arguments, stdin_value=sys.stdin.buffer.read() if from_stdin else b"", **options)
+    show_answer(settings, "put", lambda connection: connection.put(request))
+
+
+@command("get", "KEY [RANGE_END]", examples=GET_EXAMPLES)
+@flag("--prefix", help="Get all keys with the prefix KEY.")
+@flag("--from-key", help="Get all keys greater than or equal to KEY, compared byte by byte.")
+@click.option("--limit", type=Integer(), default="0", help="Maximum number of keys to return; 0: no limit.")
+@click.option(
+    "--order",
+    type=OneOf("ASCEND", "DESCEND", any_case=True),
+    default="",
+    help="Sort order, which is ASCEND or DESCEND.",
+)
+@click.option(
+    "--sort-by",
+    type=OneOf("CREATE", "KEY", "MODIFY", "VALUE", "VERSION", any_case=True),
+    default="",
+    help="Field by which the keys are sorted, which is CREATE, KEY, MODIFY, VALUE or VERSION.",
+)
+@click.option("--rev", type=Integer(), default="0", help="Revision at which the keys are read; 0: the latest revision.")
+@click.option(
+    "--consistency",
+    type=OneOf("l", "s"),
+    default="l",
+    help="Read consistency: l (linearizable), or s (serializable, possibly outdated).",
+)
+@flag("--keys-only", help="Print only the keys, without their values.")
+@flag("--count-only", help="Print only the number of keys.")
+@flag("--print-value-only", help="Print only the values. Requires -w simple.")
+@flag("--raw", help="Print only the values, unchanged and without newlines between them.")
+@click.option(
+    "--min-create-rev", type=Integer(), default="0", help="Return only keys created at this revision or later."
+)
+@click.option(
+    "--max-create-rev",
+    type=Integer(),
+    default="0",
+    help="Return only keys created at this revision or earlier; 0: no limit.",
+)
+@click.option(
+    "--min-mod-rev", type=Integer(), default="0", help="Return only keys last modified at this revision or later."
+)
+@click.option(
+    "--max-mod-rev",
+    type=Integer(),
+    default="0",
+    help="Return only keys last modified at this revision or earlier; 0: no limit.",
+)
+@flag(
+    "--stream",
+    help="Read with the RangeStream method, which needs less memory on the server, but returns keys in key order only.",
+)
+def get(
+    ctx: click.Context, /, arguments: tuple[str, ...], print_value_only: bool, raw: bool, stream: bool, **options: Any
+) -> None:
+    """Get a key, or the keys from KEY up to RANGE_END (exclusive)."""
+    settings = settings_of(ctx)
+    request = requests.range_request(arguments, **options)
+    if print_value_only and settings.write_out != "simple":
+        raise bad_arguments("print-value-only is only for `--write-out=simple`")
+
+    from raftkv.cli.printers import printer
+    from raftkv.cli.rpc import Connection
+
+    style = {"value_only": print_value_only, "count_only": options["count_only"]}
+    show = _print_raw if raw else printer(settings, "get", **style)
+    with Connection(settings) as connection:
+        show(connection.range_stream(request) if stream else connection.range(request))
+
+
+def _print_raw(response: rpc_pb2.RangeResponse) -> None:
+    sys.stdout.buffer.writelines(one.value for one in response.kvs)
+
+
+@command("del", "KEY [RANGE_END]", examples=DEL_EXAMPLES)
+@flag("--prefix", help="Delete all keys with the prefix KEY.")
+@flag("--from-key", help="Delete all keys greater than or equal to KEY, compared byte by byte.")
+@flag("--prev-kv", help="Also print the deleted keys and their values.")
+@flag(
+    "--range",
+    help="No effect; in etcdctl, this flag skips the waiting time before a range is deleted.",
+)
+def delete(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) -> None:
+    """Delete a key, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys."""
+    settings = settings_of(ctx)
+    options.pop("range")
+    request = requests.delete_request(arguments, **options)
+    show_answer(settings, "delete", lambda connection: connection.delete_range(request))
+
+
+@command("compaction", "REVISION", examples=COMPACTION_EXAMPLES)
+@flag("--physical", help="Wait until the old revisions are removed from disk.")
+def compaction(ctx: click.Context, /, arguments: tuple[str, ...], physical: bool) -> None:
+    """Delete old versions of all keys before REVISION. Reads and watches at revisions before REVISION then fail."""
+    settings = settings_of(ctx)
+    if len(arguments) != 1:
+        raise bad_arguments("compaction command needs 1 argument")
+    revision = Integer(what="a revision").convert(arguments[0], ctx.command.params[0], ctx)
+
+    from raftkv.cli.rpc import Connection
+
+    with Connection(settings) as connection:
+        connection.compact(rpc_pb2.CompactionRequest(revision=revision, physical=physical))
+    click.echo(f"compacted revision {revision}")

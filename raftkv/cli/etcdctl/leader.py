@@ -1,0 +1,94 @@
+"""`raftkv move-leader`: transfers leadership to another member, without a failed client request."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import click
+
+from raftkv.cli.answers import ask_each
+from raftkv.cli.etcdctl.member import id_of
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.lazy import command
+from raftkv.cli.options import Settings, settings_of
+from raftkv.errors import RequestError
+from raftkv.pb import rpc_pb2
+
+if TYPE_CHECKING:
+    from raftkv.cli.printers import EndpointStatus
+
+EXAMPLES = """
+raftkv move-leader                              choose the most up-to-date healthy follower
+raftkv move-leader --to n2
+raftkv move-leader 8e9e05c52164694d             the syntax of etcdctl, with a member ID
+"""
+LOOK_S = 0.5
+"""Timeout, in seconds, for connecting to a member. A member does not become the leader if connecting to it takes longer
+than this timeout.
+"""
+
+
+@command("move-leader", "[NAME|MEMBER_ID]", examples=EXAMPLES)
+@click.option(
+    "--to",
+    "successor",
+    default=None,
+    metavar="NAME|ID",
+    help="Name or hexadecimal ID of the member that becomes the leader.",
+)
+def move_leader(ctx: click.Context, arguments: tuple[str, ...], successor: str | None) -> None:
+    """Transfer leadership to another member. Client requests wait during the transfer, and do not fail.
+
+    By default, the most up-to-date healthy follower becomes the leader.
+    """
+    settings = settings_of(ctx)
+    if len(arguments) > 1 or (arguments and successor):
+        raise bad_arguments("move-leader command needs 1 argument")
+
+    from raftkv.cli.printers import LeaderMoved, printer
+    from raftkv.cli.rpc import Connection
+
+    show = printer(settings, "move_leader")
+    successor = arguments[0] if arguments else successor
+    with Connection(settings) as connection:
+        members = connection.member_list(linearizable=True).members
+    statuses = statuses_of(settings, members)
+    leader = next((one for one in statuses if _leads(one)), None)
+    if leader is None:
+        raise Failure("no member leads now; try again in a moment")
+    wanted = id_of(successor, members) if successor else most_up_to_date(statuses)
+    with Connection(settings, [leader.endpoint]) as connection:
+        response = connection.move_leader(wanted)
+    show(LeaderMoved(leader=leader.response.header.member_id, successor=wanted, response=response))
+
+
+def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[EndpointStatus]:
+    """Ask the given endpoints and the client URLs of all members for their status. Returns the status of each member
+    that answers.
+    """
+    from raftkv.cli.printers import EndpointStatus
+
+    quick = replace(settings, dial_timeout=min(LOOK_S, settings.dial_timeout))
+    addresses = list(dict.fromkeys([*settings.endpoints, *(url for member in members for url in member.clientURLs)]))
+    found = zip(addresses, ask_each(quick, addresses, lambda connection: connection.status()), strict=True)
+    answers = [EndpointStatus(endpoint=at, response=one) for at, one in found if not isinstance(one, RequestError)]
+    return list({one.response.header.member_id: one for one in reversed(answers)}.values())
+
+
+def most_up_to_date(statuses: Sequence[EndpointStatus]) -> int:
+    """Return the ID of the healthy follower with the most up-to-date log.
+
+    Raises:
+        Failure: there is no healthy follower.
+    """
+    healthy = [one.response for one in statuses if not (_leads(one) or one.response.isLearner or one.response.errors)]
+    if not healthy:
+        raise Failure("there is no healthy follower to hand over to")
+    best = max(healthy, key=lambda response: (response.raftIndex, response.raftAppliedIndex, response.header.member_id))
+    return best.header.member_id
+
+
+def _leads(status: EndpointStatus) -> bool:
+    return bool(status.response.leader) and status.response.leader == status.response.header.member_id

@@ -1,0 +1,112 @@
+"""`raftkv alarm list|disarm` and `raftkv defrag`: show and clear alarms, and defragment databases.
+
+`raftkv alarm` and `raftkv defrag` have the same syntax, output and exit codes as `etcdctl alarm` and `etcdctl defrag`,
+except for the exit code after an invalid flag.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from raftkv.cli.answers import show_answer
+from raftkv.cli.etcdctl.endpoint import CLUSTER, endpoints_of
+from raftkv.cli.exits import AlreadyReported, bad_arguments
+from raftkv.cli.goformat import duration
+from raftkv.cli.lazy import LazyGroup, command
+from raftkv.cli.options import settings_of
+from raftkv.errors import Outcome, RequestError
+from raftkv.pb import rpc_pb2
+
+LIST_EXAMPLES = "raftkv alarm list\n"
+DISARM_EXAMPLES = "raftkv alarm disarm\n"
+DEFRAG_EXAMPLES = """
+raftkv defrag                                   the servers in --endpoints
+raftkv defrag --cluster                         all members, one after the other
+raftkv defrag --cluster --command-timeout 1m    allow more time for large databases
+raftkv defrag --data-dir n1.raftkv              the data directory of a stopped server
+"""
+
+alarm = LazyGroup(
+    "alarm",
+    help="List and clear alarms.",
+    examples=LIST_EXAMPLES + DISARM_EXAMPLES,
+)
+
+
+@alarm.subcommand("list", "List active alarms.", "", examples=LIST_EXAMPLES)
+def alarm_list(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """List the active alarms (NOSPACE or CORRUPT), and the member that has raised each of them."""
+    settings = settings_of(ctx)
+    if arguments:
+        raise bad_arguments("alarm list command accepts no arguments")
+    show_answer(settings, "alarm", lambda connection: connection.alarm(rpc_pb2.AlarmRequest()))
+
+
+@alarm.subcommand("disarm", "Clear all alarms.", "", examples=DISARM_EXAMPLES)
+def alarm_disarm(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Clear all active alarms, and print them. A node raises an alarm again if its cause remains."""
+    settings = settings_of(ctx)
+    if arguments:
+        raise bad_arguments("alarm disarm command accepts no arguments")
+
+    from raftkv.cli.printers import printer
+    from raftkv.cli.rpc import Connection
+
+    show = printer(settings, "alarm")
+    ended = rpc_pb2.AlarmResponse()
+    with Connection(settings) as connection:
+        for one in connection.alarm(rpc_pb2.AlarmRequest()).alarms:
+            request = rpc_pb2.AlarmRequest(
+                action=rpc_pb2.AlarmRequest.DEACTIVATE, memberID=one.memberID, alarm=one.alarm
+            )
+            ended.alarms.extend(connection.alarm(request).alarms)
+    show(ended)
+
+
+@command("defrag", "", examples=DEFRAG_EXAMPLES, shared_options=CLUSTER)
+@click.option(
+    "--data-dir", default="", metavar="DIR", help="Defragment the database in this data directory of a stopped server."
+)
+def defrag(ctx: click.Context, arguments: tuple[str, ...], data_dir: str) -> None:
+    """Defragment the database of each server, one server after the other: return its free pages to the file system.
+
+    A server does not answer requests while it defragments its database. A leader transfers its leadership before it
+    defragments its database. If a server does not finish within --command-timeout, the remaining servers are left out.
+    """
+    del arguments  # Extra arguments are ignored, as in etcdctl.
+    if data_dir:
+        from raftkv.server.restoring import defragment_data_dir
+
+        defragment_data_dir(Path(data_dir))
+        return
+    settings = endpoints_of(ctx, settings_of(ctx))
+
+    from raftkv.cli.rpc import Connection
+
+    failures = 0
+    for done, address in enumerate(settings.endpoints, 1):
+        began = time.monotonic()
+        try:
+            with Connection(replace(settings, endpoints=(address,))) as connection:
+                connection.defragment()
+        except RequestError as error:
+            took = duration(time.monotonic() - began)
+            click.echo(f"Failed to defragment etcd member[{address}]. took {took}. ({error.message})", err=True)
+            failures += 1
+            rest = ", ".join(settings.endpoints[done:])
+            # The server continues after a timeout. If it blocked a second server, too, the cluster could stop.
+            if rest and error.outcome is Outcome.UNKNOWN:
+                click.echo(
+                    f"left out, because {address} might not have finished: {rest}; allow more time with --command-timeout",
+                    err=True,
+                )
+                break
+        else:
+            took = duration(time.monotonic() - began)
+            click.echo(f"Finished defragmenting etcd member[{address}]. took {took}")
+    if failures:
+        raise AlreadyReported

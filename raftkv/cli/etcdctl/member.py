@@ -1,0 +1,216 @@
+"""`raftkv member add|remove|update|promote|list|replace`: changes or lists the members of the cluster.
+
+`raftkv member` has the same syntax, checks and output as `etcdctl member`. Only raftkv has the subcommand `replace`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+import click
+
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.lazy import Lazy, LazyGroup
+from raftkv.cli.options import OneOf, Settings, flag, settings_of
+from raftkv.errors import RequestError
+
+if TYPE_CHECKING:
+    from raftkv.cli.printers import MemberResponse
+    from raftkv.cli.rpc import Connection
+    from raftkv.pb import rpc_pb2
+
+LIST_EXAMPLES = """
+raftkv member list
+raftkv member list -w table
+"""
+ADD_EXAMPLES = """
+raftkv member add n4 --peer-urls=http://10.0.0.4:2380
+raftkv member add n4 --peer-urls=http://10.0.0.4:2380 --learner
+"""
+REMOVE_EXAMPLES = "raftkv member remove n4\nraftkv member remove 8e9e05c52164694d\n"
+UPDATE_EXAMPLES = "raftkv member update n2 --peer-urls=http://10.0.0.9:2380\n"
+PROMOTE_EXAMPLES = "raftkv member promote n4\n"
+
+member = LazyGroup(
+    "member",
+    help="List and change the members of the cluster.",
+    examples=LIST_EXAMPLES + ADD_EXAMPLES.lstrip("\n") + REMOVE_EXAMPLES,
+)
+
+
+@member.subcommand("add", "Add a member, and print the settings with which to start it.", "NAME", examples=ADD_EXAMPLES)
+@click.option("--peer-urls", default="", metavar="URLS", help="Peer URLs of the new member.")
+@flag("--learner", help="Add the member as a learner, which does not vote until it is promoted.")
+def member_add(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str, learner: bool) -> None:
+    """Add a member, and print the settings with which to start it.
+
+    Start the new node with an empty data directory and --initial-cluster-state existing.
+    """
+    settings = settings_of(ctx)
+    if len(arguments) < 1:
+        raise bad_arguments("member name not provided")
+    if len(arguments) > 1:
+        raise bad_arguments("too many arguments")
+    if not peer_urls:
+        raise bad_arguments("member peer urls not provided")
+    urls = checked_urls(peer_urls)
+
+    from raftkv.cli.printers import MemberAdded, printer
+    from raftkv.cli.rpc import Connection
+
+    show = printer(settings, "member_add")
+    with Connection(settings) as connection:
+        response = connection.member_add(urls, learner=learner)
+        warn_of_plain_urls(urls, response.members)
+        show(MemberAdded(name=arguments[0], response=response))
+
+
+@member.subcommand("remove", "Remove a member from the cluster.", "NAME|MEMBER_ID", examples=REMOVE_EXAMPLES)
+def member_remove(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Remove a member from the cluster. If the node of the removed member is running, it stops. A removed node that is
+    not running stops after its next start.
+    """
+    settings = settings_of(ctx)
+    _change(settings, "member_remove", arguments, lambda connection, node: connection.member_remove(node))
+
+
+@member.subcommand("update", "Change a member's peer URLs.", "NAME|MEMBER_ID", examples=UPDATE_EXAMPLES)
+@click.option("--peer-urls", default="", metavar="URLS", help="New peer URLs of the member.")
+def member_update(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str) -> None:
+    """Change the peer URLs of a member, before you restart the member with the new URLs."""
+    settings = settings_of(ctx)
+    if len(arguments) != 1:
+        raise bad_arguments("member ID is not provided")
+    if not peer_urls:
+        raise bad_arguments("member peer urls not provided")
+    urls = checked_urls(peer_urls)
+    _change(settings, "member_update", arguments, lambda connection, node: _updated(connection, node, urls))
+
+
+def _updated(connection: Connection, node: int, urls: Sequence[str]) -> rpc_pb2.MemberUpdateResponse:
+    response = connection.member_update(node, urls)
+    warn_of_plain_urls(urls, response.members)
+    return response
+
+
+@member.subcommand("promote", "Promote a learner to a voting member.", "NAME|MEMBER_ID", examples=PROMOTE_EXAMPLES)
+def member_promote(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Promote a learner to a voting member. A learner can only be promoted after it has caught up with the leader."""
+    settings = settings_of(ctx)
+    _change(settings, "member_promote", arguments, lambda connection, node: connection.member_promote(node))
+
+
+@member.subcommand("list", "List members with ID, status, name and addresses.", "", examples=LIST_EXAMPLES)
+@click.option(
+    "--consistency",
+    type=OneOf("l", "s"),
+    default="s",
+    help="Read consistency: s (the member list of this server, even if there is no leader) or l "
+    "(linearizable).  [default: s]",
+)
+def member_list(ctx: click.Context, arguments: tuple[str, ...], consistency: str) -> None:
+    """List the members with ID, status, name, peer URLs, client URLs, and whether they are learners."""
+    settings = settings_of(ctx)
+    if arguments:
+        raise bad_arguments("member list command does not accept argument")
+
+    from raftkv.cli.printers import printer
+    from raftkv.cli.rpc import Connection
+
+    show = printer(settings, "member_list")
+    with Connection(settings) as connection:
+        show(connection.member_list(linearizable=consistency == "l"))
+        if settings.write_out in ("simple", "table"):
+            _tell_next_change(settings, connection)
+
+
+def _tell_next_change(settings: Settings, connection: Connection) -> None:
+    """If a spare member is about to replace a voter, print the names of both members on stderr, because the list on
+    stdout has the same columns as in etcdctl.
+    """
+    from raftkv.cli.diagnosis.reports import Reports
+    from raftkv.diagnosis.doctor.spares import next_change
+
+    with suppress(RequestError, Failure):  # Ignore errors of older servers, and of users without permission.
+        if connection.cluster_settings().settings.voters:
+            with Reports(settings) as reports:
+                if change := next_change(reports.ask()):
+                    click.echo(change, err=True)
+
+
+member.lazy["replace"] = Lazy("etcdctl.member_replace", "member_replace", "Replace a failed member by a new member.")
+
+
+def _change(
+    settings: Settings, kind: str, arguments: Sequence[str], send: Callable[[Connection, int], MemberResponse]
+) -> None:
+    """Change the member that is named in the arguments, and print the server's response."""
+    from raftkv.cli.printers import MemberChanged, printer
+    from raftkv.cli.rpc import Connection
+
+    if len(arguments) != 1:
+        raise bad_arguments("member ID is not provided")
+    show = printer(settings, kind)  # An unsupported output format is rejected here, before any change.
+    with Connection(settings) as connection:
+        # A server that lags behind might not list a new member yet.
+        node = id_of(arguments[0], connection.member_list(linearizable=True).members)
+        show(MemberChanged(member=node, response=send(connection, node)))
+
+
+def id_of(text: str, members: Sequence[rpc_pb2.Member]) -> int:
+    """Return the ID of a member, given its name or its ID in hexadecimal.
+
+    An unknown ID is returned as well, so that the server rejects the request with the error message of etcd.
+
+    Raises:
+        Failure: the text is neither a name nor an ID, or several members have this name.
+    """
+    matching = [member.ID for member in members if text in (member.name, f"{member.ID:x}")]
+    if len(matching) == 1:
+        return matching[0]
+    if not matching and re.fullmatch("[0-9a-fA-F]{1,16}", text):
+        return int(text, 16)
+    names = ", ".join(f"{member.ID:x} ({member.name or 'unstarted'})" for member in members)
+    raise bad_arguments(f"{text!r} is {'no member' if not matching else 'not one member'}; the members are {names}")
+
+
+def warn_of_plain_urls(urls: Sequence[str], members: Sequence[rpc_pb2.Member]) -> None:
+    """Warn about a peer URL without TLS if other members use TLS."""
+    plain = [url for url in urls if url.startswith("http:")]
+    if plain and any(url.startswith("https:") for member in members for url in member.peerURLs):
+        click.echo(
+            f"warning: {', '.join(plain)} has no TLS, unlike other members' URLs: the member gets its data unencrypted, and accepts "
+            "any peer; https:// is allowed here",
+            err=True,
+        )
+
+
+def checked_urls(text: str) -> list[str]:
+    """Check peer URLs in the same way as etcd's client.
+
+    Raises:
+        Failure: a URL is invalid; the message is the same as in etcd's Go client.
+    """
+    # `raftkv member list` does not need the module `raftkv.net.addresses`, so the module is imported only here.
+    from raftkv.net.addresses import check_no_login, without_ipv4_brackets
+
+    check_no_login(text, flag="--peer-urls")
+    urls = [url.strip() for url in text.split(",")]
+    for url in urls:
+        parts = urlsplit(without_ipv4_brackets(url))
+        if parts.scheme not in ("http", "https", "unix", "unixs"):
+            raise Failure(f"URL scheme must be http, https, unix, or unixs: {url}")
+        if not _is_host_and_port(parts.netloc):
+            raise Failure(f'URL address does not have the form "host:port": {url}')
+        if parts.path:
+            raise Failure(f"URL must not contain a path: {url}")
+    return sorted(urls)
+
+
+def _is_host_and_port(netloc: str) -> bool:
+    host, colon, _ = netloc.rpartition(":")
+    return bool(colon) and (":" not in host or (host.startswith("[") and host.endswith("]")))

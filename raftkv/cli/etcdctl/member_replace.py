@@ -1,0 +1,146 @@
+"""`raftkv member replace`: removes a failed member and adds a new one in one step."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from shlex import quote
+
+import click
+
+from raftkv.cli.etcdctl.member import checked_urls, id_of, warn_of_plain_urls
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.lazy import command
+from raftkv.cli.options import Duration, settings_of
+from raftkv.cli.rpc import Connection
+from raftkv.errors import (
+    LEARNER_NOT_READY,
+    NOT_A_LEARNER,
+    DeadlineExceeded,
+    FailedPrecondition,
+    RequestError,
+    Unavailable,
+)
+from raftkv.net.addresses import parse_url
+from raftkv.pb import rpc_pb2
+from raftkv.version import learners_max
+
+EXAMPLES = """
+raftkv member replace n3                        the new member has the same name and peer URLs
+raftkv member replace n3 --name n4 --peer-urls=http://10.0.0.4:2380
+raftkv member replace n3 --wait 5m              wait up to five minutes until the new member votes
+"""
+LOOK_AGAIN_S = 1.0
+
+
+@command("replace", "NAME|MEMBER_ID", examples=EXAMPLES)
+@click.option(
+    "--name", default="", metavar="NAME", help="Name of the new member.  [default: the name of the old member]"
+)
+@click.option(
+    "--peer-urls",
+    default="",
+    metavar="URLS",
+    help="Peer URLs of the new member.  [default: the peer URLs of the old member]",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Duration(),
+    default=None,
+    help="Add the new member as a learner, wait up to this time until it has caught up, and promote it to a voter.",
+)
+def member_replace(
+    ctx: click.Context, arguments: tuple[str, ...], name: str, peer_urls: str, wait_s: float | None
+) -> None:
+    """Remove a member, add a new member in its place, and print the settings with which to start the new member.
+
+    Start the new member with an empty data directory, because it cannot use the data of the old member. With --wait,
+    the new member is added as a learner, and becomes a voter as soon as it has started and caught up.
+    """
+    settings = settings_of(ctx)
+    if len(arguments) != 1:
+        raise bad_arguments("member name or ID is not provided")
+
+    from raftkv.cli.printers import MemberAdded, MemberChanged, printer
+
+    show_removed, show_added = printer(settings, "member_remove"), printer(settings, "member_add")
+    with Connection(settings) as connection:
+        listed = connection.member_list(linearizable=True)
+        members = listed.members
+        node = id_of(arguments[0], members)
+        old = next((one for one in members if one.ID == node), None)
+        if old is None:
+            raise bad_arguments(f"{arguments[0]!r} is no member")
+        urls = list(old.peerURLs)
+        if peer_urls:  # The member list contains peer URLs in the normalized form that `parse_url` returns.
+            urls = [parse_url(url, flag="--peer-urls") for url in checked_urls(peer_urls)]
+        new_name = name or old.name or arguments[0]
+        others = [one for one in members if one.ID != old.ID]
+        _refuse_what_could_not_be_added(urls, others, wait_s is not None, learners_max(listed.clusterVersion))
+        removed = connection.member_remove(old.ID)
+        try:
+            added = connection.member_add(urls, learner=wait_s is not None)
+        except RequestError as error:
+            rest = f"raftkv member add {quote(new_name)} --peer-urls={','.join(urls)}{' --learner' if wait_s is not None else ''}"
+            with suppress(OSError):
+                # Ignore output errors here. The user must still see the text of the following `Failure`, because this
+                # text contains the command that adds the new member.
+                show_removed(MemberChanged(member=old.ID, response=removed))
+            raise Failure(f"{_called(old)} is removed, the new one could not be added ({error}): {rest}") from None
+        warn_of_plain_urls(urls, added.members)
+        # Print the removal only after the new member was added, because an output error would otherwise prevent the
+        # addition.
+        show_removed(MemberChanged(member=old.ID, response=removed))
+        show_added(MemberAdded(name=new_name, response=added))
+        if wait_s is not None:
+            promote_when_ready(connection, added.member.ID, wait_s)
+            show = printer(settings, "member_promote")
+            show(MemberChanged(member=added.member.ID, response=rpc_pb2.MemberPromoteResponse(header=added.header)))
+
+
+def _refuse_what_could_not_be_added(
+    urls: Sequence[str], staying: Sequence[rpc_pb2.Member], learner: bool, learners_allowed: int
+) -> None:
+    """Before the old member is removed, check whether the cluster would accept the new member."""
+    for other in staying:
+        if set(urls) & set(other.peerURLs):
+            raise bad_arguments(f"--peer-urls: {_called(other)} has one of these URLs")
+    learners = [other for other in staying if other.isLearner]
+    if learner and len(learners) >= learners_allowed:
+        names = ", ".join(map(_called, learners))
+        raise bad_arguments(f"--wait needs another learner, and the limit is reached ({names}): promote or remove one")
+    if not learner and len(staying) - len(learners) == 1:
+        raise bad_arguments("one voter would be left, which takes the new member as a learner only: add --wait 10m")
+
+
+def _called(member: rpc_pb2.Member) -> str:
+    return member.name or f"{member.ID:x}"
+
+
+def promote_when_ready(connection: Connection, node: int, wait_s: float) -> None:
+    """Wait until a learner has caught up, and promote it to a voter. The request for the promotion is repeated while
+    the cluster has no quorum or does not respond.
+
+    Raises:
+        Failure: the learner was not promoted within `wait_s`.
+        RequestError: the learner cannot be promoted.
+    """
+    click.echo(f"waiting until member {node:x} has been started and has caught up", err=True)
+    end = time.monotonic() + wait_s
+    while True:
+        try:
+            connection.member_promote(node)
+            return
+        except FailedPrecondition as error:
+            if error.message == NOT_A_LEARNER:  # An earlier promotion succeeded, but its response was lost.
+                return
+            if error.message != LEARNER_NOT_READY:
+                raise
+            why = ""
+        except (Unavailable, DeadlineExceeded) as error:
+            why = f" ({error})"
+        if time.monotonic() > end:
+            raise Failure(f"member {node:x} is not ready yet{why}; later: raftkv member promote {node:x}")
+        time.sleep(LOOK_AGAIN_S)

@@ -1,0 +1,164 @@
+"""`raftkv role add|delete|get|list|grant-permission|revoke-permission`: manages roles and their permissions.
+
+`raftkv role` has the same syntax and output as `etcdctl role`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from raftkv.cli.answers import show_auth
+from raftkv.cli.exits import bad_arguments
+from raftkv.cli.lazy import LazyGroup
+from raftkv.cli.options import flag, settings_of
+
+if TYPE_CHECKING:
+    from raftkv.pb.auth_pb2 import Permission
+
+EXAMPLES = """
+raftkv role add readers
+raftkv role grant-permission readers read config/ --prefix
+raftkv role get readers
+"""
+KINDS = ("READ", "WRITE", "READWRITE")
+
+role = LazyGroup(
+    "role",
+    help="Manage roles and their permissions.",
+    examples=EXAMPLES,
+)
+
+
+@role.subcommand("add", "Add a role.", "ROLE", examples="raftkv role add readers\n")
+def add(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Add a role without permissions."""
+    if len(arguments) != 1:
+        raise bad_arguments("role add command requires role name as its argument")
+    show_auth(settings_of(ctx), "RoleAdd", f"Role {arguments[0]} created\n", name=arguments[0])
+
+
+@role.subcommand(
+    "delete", "Delete a role, and revoke it from all users.", "ROLE", examples="raftkv role delete readers\n"
+)
+def delete(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Delete a role, and revoke it from all users."""
+    if len(arguments) != 1:
+        raise bad_arguments("role delete command requires role name as its argument")
+    show_auth(settings_of(ctx), "RoleDelete", f"Role {arguments[0]} deleted\n", role=arguments[0])
+
+
+@role.subcommand("get", "Show a role's permissions.", "ROLE", examples="raftkv role get readers\n")
+def get(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Show the permissions of a role."""
+    if len(arguments) != 1:
+        raise bad_arguments("role get command requires role name as its argument")
+    name = arguments[0]
+    show_auth(settings_of(ctx), "RoleGet", lambda answer: described(name, answer.perm), role=name)
+
+
+@role.subcommand("list", "List roles.", "", examples="raftkv role list\n")
+def list_roles(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """List the roles."""
+    if arguments:
+        raise bad_arguments("role list command requires no arguments")
+    show_auth(settings_of(ctx), "RoleList", lambda answer: "".join(f"{name}\n" for name in answer.roles))
+
+
+@role.subcommand(
+    "grant-permission",
+    "Grant a role the permission to read or write keys.",
+    "ROLE read|write|readwrite KEY [RANGE_END]",
+    examples="raftkv role grant-permission readers read config/ --prefix\nraftkv role grant-permission writers readwrite a b\n",
+)
+@flag("--prefix", help="Grant the permission for all keys with the prefix KEY.")
+@flag("--from-key", help="Grant the permission for KEY and all greater keys.")
+def grant_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
+    """Allow a role to read keys, to write keys, or both. If the role already has a permission for the same range, the
+    new permission replaces it.
+    """
+    if len(arguments) < 3:
+        raise bad_arguments("role grant command requires role name, permission type, and key [endkey] as its argument")
+    name, kind, *keys = arguments
+    if kind.upper() not in KINDS:
+        raise bad_arguments(f"invalid permission type: {kind}; allowed: {', '.join(KINDS).lower()}")
+    key, range_end = _range(keys, prefix=prefix, from_key=from_key)
+    perm = {"permType": kind.upper(), "key": key, "range_end": range_end}
+    show_auth(settings_of(ctx), "RoleGrantPermission", f"Role {name} updated\n", name=name, perm=perm)
+
+
+@role.subcommand(
+    "revoke-permission",
+    "Revoke a permission of a role.",
+    "ROLE KEY [RANGE_END]",
+    examples="raftkv role revoke-permission readers config/ --prefix\n",
+)
+@flag("--prefix", help="Revoke the permission for all keys with the prefix KEY.")
+@flag("--from-key", help="Revoke the permission for KEY and all greater keys.")
+def revoke_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
+    """Revoke the permission of a role for a key or a range. The range must be the one for which the permission was
+    granted, because a part of a range cannot be revoked.
+    """
+    if len(arguments) < 2:
+        raise bad_arguments("role revoke-permission command requires role name and key [endkey] as its argument")
+    name, *keys = arguments
+    key, range_end = _range(keys, prefix=prefix, from_key=from_key)
+
+    shown = f"key {_text(key)}" if not range_end else f"range {_shown(key, range_end)}"
+    show_auth(
+        settings_of(ctx),
+        "RoleRevokePermission",
+        f"Permission of {shown} is revoked from role {name}\n",
+        role=name,
+        key=key,
+        range_end=range_end,
+    )
+
+
+def described(name: str, permissions: Iterable[Permission]) -> str:
+    """Format the permissions of a role like etcdctl."""
+    permissions = list(permissions)
+    everything = ["\t[, <open ended>"] if name == "root" and not permissions else []
+    lines = [f"Role {name}"]
+    for title, kinds in (("KV Read:", (0, 2)), ("KV Write:", (1, 2))):
+        lines += [title, *everything, *_ranges(one for one in permissions if one.permType in kinds)]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _ranges(permissions: Iterable[Permission]) -> Iterator[str]:
+    from raftkv.cli.etcdctl.requests import prefix_end
+
+    for one in permissions:
+        if not one.range_end:
+            yield f"\t{_text(one.key)}"
+            continue
+        is_prefix = one.key and prefix_end(one.key) == one.range_end
+        yield f"\t{_shown(one.key, one.range_end)}" + (f" (prefix {_text(one.key)})" if is_prefix else "")
+
+
+def _shown(key: bytes, range_end: bytes) -> str:
+    return f"[{_text(key)}, <open ended>" if range_end == b"\0" else f"[{_text(key)}, {_text(range_end)})"
+
+
+def _text(key: bytes) -> str:
+    return key.decode("utf-8", "surrogateescape")
+
+
+def _range(keys: list[str], *, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
+    from raftkv.cli.etcdctl.requests import FROM_KEY, prefix_end
+
+    if prefix and from_key:
+        raise bad_arguments("--from-key and --prefix flags are mutually exclusive")
+    if len(keys) > 1 and (prefix or from_key):
+        raise bad_arguments(f"unexpected endkey argument with {'--prefix' if prefix else '--from-key'} flag")
+    if len(keys) > 2:
+        raise bad_arguments(f"unexpected arguments: {' '.join(keys[2:])}")
+    key = os.fsencode(keys[0])
+    if from_key or (prefix and not key):
+        return key or FROM_KEY, FROM_KEY
+    if prefix:
+        return key, prefix_end(key)
+    return key, os.fsencode(keys[1]) if len(keys) == 2 else b""

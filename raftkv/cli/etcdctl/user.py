@@ -1,0 +1,162 @@
+"""`raftkv user add|delete|get|list|passwd|grant-role|revoke-role`: manages users and their roles.
+
+`raftkv user` has the same syntax and output as `etcdctl user`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+import click
+
+from raftkv.cli.answers import show_auth
+from raftkv.cli.exits import bad_arguments
+from raftkv.cli.lazy import LazyGroup
+from raftkv.cli.options import Flag, flag, settings_of
+
+EXAMPLES = """
+raftkv user add bob                    ask for a password
+raftkv user grant-role bob readers
+raftkv user get bob --detail
+"""
+
+user = LazyGroup(
+    "user",
+    help="Manage users and their roles.",
+    examples=EXAMPLES,
+)
+
+INTERACTIVE = click.option(
+    "--interactive",
+    cls=Flag,
+    default=True,
+    show_default=True,
+    help="Ask for the password on the terminal. With --interactive=false, the password is read from the first "
+    "line of stdin.",
+)
+
+
+@user.subcommand(
+    "add", "Add a user.", "NAME[:PASSWORD]", examples="raftkv user add bob\nraftkv user add backup --no-password\n"
+)
+@INTERACTIVE
+@flag(
+    "--no-password",
+    help="Create a user without a password, who can only log in with a client certificate for the user name.",
+)
+@click.option(
+    "--new-user-password",
+    default="",
+    metavar="PASSWORD",
+    help="Password of the new user; if it is not given, the command asks for it.",
+)
+def add(
+    ctx: click.Context, arguments: tuple[str, ...], interactive: bool, no_password: bool, new_user_password: str
+) -> None:
+    """Add a user. A new user has no roles, and therefore no permissions."""
+    if len(arguments) != 1:
+        raise bad_arguments("user add command requires user name as its argument")
+    settings = settings_of(ctx)
+    name, colon, password = arguments[0].partition(":")
+    if colon and not name:
+        raise bad_arguments("empty user name is not allowed")
+    if not no_password:
+        password = new_user_password or password or new_password(name, interactive=interactive)
+    options = {"no_password": no_password}
+    show_auth(settings, "UserAdd", f"User {name} created\n", name=name, password=password, options=options)
+
+
+@user.subcommand(
+    "delete", "Delete a user, and end all logins of that user.", "NAME", examples="raftkv user delete bob\n"
+)
+def delete(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Delete a user. All logins of the user end at once on all members."""
+    if len(arguments) != 1:
+        raise bad_arguments("user delete command requires user name as its argument")
+    show_auth(settings_of(ctx), "UserDelete", f"User {arguments[0]} deleted\n", name=arguments[0])
+
+
+@user.subcommand("get", "Show a user's roles.", "NAME", examples="raftkv user get bob\nraftkv user get bob --detail\n")
+@flag("--detail", help="Also show the permissions of the user's roles.")
+def get(ctx: click.Context, arguments: tuple[str, ...], detail: bool) -> None:
+    """Show a user's roles."""
+    if len(arguments) != 1:
+        raise bad_arguments("user get command requires user name as its argument")
+    settings = settings_of(ctx)
+
+    from raftkv.cli.etcdctl.role import described
+    from raftkv.cli.printers.users import answer_printer
+    from raftkv.cli.rpc import Connection
+
+    show = answer_printer(settings)
+    with Connection(settings) as connection:
+        answer = connection.auth("UserGet", name=arguments[0])
+        text = f"User: {arguments[0]}\n"
+        if not detail:
+            show(text + "".join(["Roles:", *(f" {role}" for role in answer.roles)]) + "\n", answer)
+            return
+        show(text, answer)
+        for role in answer.roles:
+            found = connection.auth("RoleGet", role=role)
+            show("\n" + described(role, found.perm), found)
+
+
+@user.subcommand("list", "List users.", "", examples="raftkv user list\n")
+def list_users(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """List the users."""
+    if arguments:
+        raise bad_arguments("user list command requires no arguments")
+    show_auth(settings_of(ctx), "UserList", lambda answer: "".join(f"{name}\n" for name in answer.users))
+
+
+@user.subcommand("passwd", "Change a user's password.", "NAME", examples="raftkv user passwd bob\n")
+@INTERACTIVE
+def passwd(ctx: click.Context, arguments: tuple[str, ...], interactive: bool) -> None:
+    """Change the password of a user, who must then log in again everywhere."""
+    if len(arguments) != 1:
+        raise bad_arguments("user passwd command requires user name as its argument")
+    settings = settings_of(ctx)
+    password = new_password(arguments[0], interactive=interactive)
+    show_auth(settings, "UserChangePassword", "Password updated\n", name=arguments[0], password=password)
+
+
+@user.subcommand("grant-role", "Grant a role to a user.", "NAME ROLE", examples="raftkv user grant-role bob readers\n")
+def grant_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Grant a role to a user. The role root has all permissions."""
+    name, role = _two(arguments, "user grant command requires user name and role name as its argument")
+    show_auth(settings_of(ctx), "UserGrantRole", f"Role {role} is granted to user {name}\n", user=name, role=role)
+
+
+@user.subcommand(
+    "revoke-role", "Revoke a role from a user.", "NAME ROLE", examples="raftkv user revoke-role bob readers\n"
+)
+def revoke_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+    """Revoke a role from a user. If a watch of this user needs the revoked role, the watch ends."""
+    name, role = _two(arguments, "user revoke-role requires user name and role name as its argument")
+    show_auth(settings_of(ctx), "UserRevokeRole", f"Role {role} is revoked from user {name}\n", name=name, role=role)
+
+
+def new_password(name: str, *, interactive: bool) -> str:
+    """Ask for a new password twice, or read it from the first line of stdin.
+
+    Raises:
+        Failure: the two passwords differ.
+    """
+    if not interactive:
+        return sys.stdin.readline().rstrip("\n")
+    if not sys.stdin.isatty():
+        raise bad_arguments(
+            f"there is no terminal to ask for a password of {name}; allowed: --interactive=false, with the password on standard input"
+        )
+    first: str = click.prompt(f"Password of {name}", hide_input=True, err=True)
+    again: str = click.prompt(f"Type password of {name} again for confirmation", hide_input=True, err=True)
+    if first != again:
+        raise bad_arguments("given passwords are different")
+    return first
+
+
+def _two(arguments: Sequence[str], complaint: str) -> tuple[str, str]:
+    if len(arguments) != 2:
+        raise bad_arguments(complaint)
+    return arguments[0], arguments[1]

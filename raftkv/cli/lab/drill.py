@@ -1,0 +1,316 @@
+"""``raftkv drill``: handles the flags, the output, the exit code and Ctrl-C. The drill itself is in
+``raftkv.lab.drill``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import signal
+import sys
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftkv.cli.exits import Exit, Failure
+from raftkv.cli.lab.drill_schedule import Every, SignIn, Windows, keep_drilling
+from raftkv.cli.lazy import command
+from raftkv.cli.options import Duration, Settings, flag, settings_of
+from raftkv.errors import RaftkvError
+from raftkv.lab.drill.options import DEFAULT_PREFIX, FAULTS, HALF, IDLE, Options
+from raftkv.lab.drill.schedule import EXPECTED, Window
+
+if TYPE_CHECKING:
+    from raftkv.lab.cluster import LocalCluster
+    from raftkv.lab.drill.faults import Breaker
+    from raftkv.lab.drill.run import Drill
+    from raftkv.lab.drill.target import Target
+
+DEFAULT_LOCAL = Path(".raftkv/local")
+ALL = "all"
+
+EXAMPLES = """
+raftkv cluster up && raftkv drill                                 kill the leader of a local cluster
+raftkv drill --fault crash --fault hang --rounds 3 --max-outage 1s
+raftkv cluster up -- --enable-drills
+raftkv drill --fault all --load half --report drill.html          inject all faults under load, and write a report
+raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379 drill --fault transfer --json
+    test a cluster on other hosts; crash, hang, partition and disk faults need nodes that run with --enable-drills
+raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379 drill --every 30d --window 'Sat,Sun 02:00-04:00'
+    repeat the drill until Ctrl-C; if several hosts run this command, one of them is elected to run the drills
+
+Faults: """ + "".join(f"\n  {name:<18}{what}" for name, what in FAULTS.items())
+
+
+class Load(click.ParamType):  # type: ignore[type-arg]  # Not generic in older clicks.
+    """Type of the flag --load, which is `idle`, `half` or a number of writes per second."""
+
+    name = "load"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str | float:
+        if value in (IDLE, HALF):
+            return str(value)
+        try:
+            rate = float(value)
+        except ValueError:
+            rate = 0.0
+        if not 0 < rate <= 1_000_000:
+            self.fail(f'"{value}" is no load; allowed: {IDLE}, {HALF}, or writes a second up to 1000000', param, ctx)
+        return rate
+
+
+class Prefix(click.ParamType):  # type: ignore[type-arg]
+    """Type of the flag --prefix: a key prefix of 1 to 256 bytes."""
+
+    name = "prefix"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if not value or len(value.encode()) > 256:
+            self.fail("a prefix has 1 to 256 bytes: the drill deletes everything under it", param, ctx)
+        return str(value)
+
+
+@command("drill", examples=EXAMPLES)
+@click.option(
+    "--fault",
+    "faults",
+    multiple=True,
+    type=click.Choice([*FAULTS, ALL]),
+    help="Fault to inject into the leader; repeatable.  [default: crash; with --every: transfer]",
+)
+@click.option(
+    "--rounds",
+    type=click.IntRange(1, 1000),
+    default=1,
+    show_default=True,
+    help="Number of times that each fault is injected.",
+)
+@click.option(
+    "--max-outage",
+    type=Duration(),
+    default="2s",
+    show_default=True,
+    help="Maximum time without a successful write or read; the drill fails if an outage is longer.",
+)
+@click.option(
+    "--load",
+    type=Load(),
+    default=IDLE,
+    show_default=True,
+    help="Background load: idle (none), half (of the maximum write rate), or a number of writes per second.",
+)
+@click.option(
+    "--prefix",
+    type=Prefix(),
+    default=DEFAULT_PREFIX,
+    show_default=True,
+    help="Prefix of the test keys, which are deleted at the end.",
+)
+@click.option(
+    "--local",
+    "directory",
+    type=click.Path(file_okay=False, path_type=Path),
+    envvar="RAFTKV_LOCAL_DIR",
+    help=f"Directory of a local cluster of `raftkv cluster`.  [default: {DEFAULT_LOCAL} if it exists, without --endpoints]",
+)
+@click.option(
+    "--every", type=Every(), metavar="TIME", help="Repeat the drill at this interval, such as 30d, 2w or 12h."
+)
+@click.option(
+    "--window",
+    type=Windows(),
+    metavar="TIMES",
+    help=f"With --every: time window in which drills may start, such as {EXPECTED}.",
+)
+@flag("--json", "as_json", help="Print JSON, as with -w json.")
+@click.option(
+    "--report", type=click.Path(dir_okay=False, writable=True, path_type=Path), help="Write a report to this HTML file."
+)
+def drill(
+    ctx: click.Context,
+    faults: tuple[str, ...],
+    rounds: int,
+    max_outage: float,
+    load: str | float,
+    prefix: str,
+    directory: Path | None,
+    every: float | None,
+    window: Window | None,
+    as_json: bool,
+    report: Path | None,
+) -> None:
+    """Inject faults into the leader, and check how the cluster recovers.
+
+    In each round, the command injects a fault into the leader and then ends the fault, while test clients read and
+    write keys with a separate prefix. The result shows how long clients could not read or write, whether acknowledged
+    writes were lost, whether the history of the clients is linearizable, and whether all nodes have the same data. The
+    exit code is 0 only if every round passed all checks, and no outage was longer than --max-outage.
+    """
+    if report is not None and not report.absolute().parent.is_dir():
+        raise Failure(f"--report: there is no directory {report.absolute().parent}", Exit.USAGE)
+    if window is not None and every is None:
+        raise Failure("--window: is for drills that come again, with --every", Exit.USAGE)
+    settings = settings_of(ctx)
+    as_json |= settings.write_out == "json"
+    cluster = _local_cluster(ctx, directory)
+    sign_in = _sign_in(ctx, cluster)
+
+    def once() -> int:
+        with sign_in():
+            target, breaker = _target(ctx, cluster)  # The members might have changed since the last drill.
+            options = Options(
+                faults=_chosen(faults or (("crash",) if every is None else ("transfer",)), breaker),
+                rounds=rounds,
+                max_outage_s=max_outage,
+                load=load,
+                prefix=prefix,
+            )
+            return _run(options, target, breaker, cluster, as_json=as_json, report=report)
+
+    if every is not None:
+        with sign_in():
+            target, _ = _target(ctx, cluster)
+        keep_drilling(target, once, sign_in, every_s=every, window=window)
+    if status := once():
+        ctx.exit(status)
+
+
+def _sign_in(ctx: click.Context, cluster: LocalCluster | None) -> SignIn:
+    """Return a function that logs in as the user given by --user. Each drill logs in again, because a login can expire
+    between two drills.
+    """
+    from raftkv.cli.clients import login_of_settings
+    from raftkv.cli.tls import addresses_of, tls_of_settings
+    from raftkv.lab.cluster.access import signed_in
+
+    settings = settings_of(ctx)
+    login = login_of_settings(settings)
+    if cluster is not None:
+        endpoints, tls = list(cluster.endpoints.values()), cluster.tls
+    else:
+        endpoints, tls = list(addresses_of(settings)), tls_of_settings(settings)
+    return lambda: signed_in(endpoints, tls, login)
+
+
+def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster | None:
+    """Return the local cluster in `directory`. Without `directory`, return the cluster in the default directory, unless
+    --endpoints names another cluster.
+
+    Raises:
+        LabError: the given directory has no local cluster.
+    """
+    from raftkv.cli.tls import addresses_of
+    from raftkv.lab.cluster import LocalCluster, state
+
+    if directory is not None:
+        return LocalCluster.load(directory)
+    if not state.exists(DEFAULT_LOCAL):
+        return None
+    cluster = LocalCluster.load(DEFAULT_LOCAL)
+    settings = settings_of(ctx)
+    is_default = settings.endpoints == Settings().endpoints
+    return cluster if is_default or set(addresses_of(settings)) <= set(cluster.endpoints.values()) else None
+
+
+def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, Breaker]:
+    from raftkv.cli.tls import addresses_of, tls_of_settings
+    from raftkv.lab.drill.faults import LocalBreaker, RemoteBreaker
+    from raftkv.lab.drill.target import discover
+
+    if cluster is not None:
+        target = discover(list(cluster.endpoints.values()), cluster.tls)
+        return target, LocalBreaker(cluster, target)
+    settings = settings_of(ctx)
+    target = discover(addresses_of(settings), tls_of_settings(settings))
+    return target, RemoteBreaker(target)
+
+
+def _chosen(faults: Sequence[str], breaker: Breaker) -> tuple[str, ...]:
+    """Return the faults to inject. The name `all` stands for all faults that are possible on this cluster. For each
+    fault that is not possible on this cluster, the command prints the reason.
+    """
+    if ALL not in faults:
+        return tuple(dict.fromkeys(faults))
+    found = []
+    for fault in FAULTS:
+        obstacle = breaker.obstacle(fault)
+        if obstacle is None:
+            found.append(fault)
+        else:
+            click.echo(f"{fault} is left out: {obstacle}", err=True)
+    return tuple(found)
+
+
+def _run(
+    options: Options,
+    target: Target,
+    breaker: Breaker,
+    cluster: LocalCluster | None,
+    *,
+    as_json: bool,
+    report: Path | None,
+) -> int:
+    """Run the drill, print the result, and return the exit code."""
+    from rich.console import Console
+
+    from raftkv.lab.drill import report as pages
+    from raftkv.lab.drill.guard import start_guard
+    from raftkv.lab.drill.run import Drill
+    from raftkv.lab.drill.verdict import is_passed
+    from raftkv.lab.drill.view import progress, table
+
+    guard = start_guard(cluster.directory) if cluster is not None else None
+    trouble: RaftkvError | None = None
+    signalled = threading.Event()
+    try:
+        with progress(Console(stderr=True)) as observer:
+            drill = Drill(options, target, breaker, observer)
+            try:
+                with suppress(asyncio.CancelledError):
+                    asyncio.run(_until_signalled(drill, signalled))
+            except RaftkvError as error:
+                trouble = error
+    finally:
+        if guard is not None:
+            guard.dismiss()
+    if as_json:
+        click.echo(json.dumps(pages.as_json(options, target, drill.rounds, drill.planned), indent=1))
+    elif drill.rounds:
+        Console(width=None if sys.stdout.isatty() else 160).print(table(drill.rounds))
+    if report is not None and drill.rounds:
+        report.write_text(pages.as_html(options, target, drill.rounds, drill.planned), encoding="utf-8")
+    for left in drill.left_behind:
+        click.echo(left, err=True)
+    if signalled.is_set():
+        click.echo("interrupted: healing all faults", err=True)
+        return Exit.INTERRUPTED
+    if trouble is not None:
+        raise trouble
+    return Exit.OK if is_passed(drill.rounds, drill.planned) else Exit.FAILED
+
+
+async def _until_signalled(drill: Drill, signalled: threading.Event) -> None:
+    """Run the drill. The first Ctrl-C or SIGTERM ends the drill cleanly; later signals have no effect.
+
+    A signal can still arrive after the drill has ended, as long as the event loop is open. The caller must therefore
+    read `signalled` only after the event loop is closed.
+
+    Raises:
+        asyncio.CancelledError: a signal has ended the drill.
+    """
+    work = asyncio.ensure_future(drill.run())
+    loop = asyncio.get_running_loop()
+
+    def end() -> None:
+        if not signalled.is_set():
+            signalled.set()
+            click.echo("healing all faults, please wait", err=True)
+            work.cancel()
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(number, end)
+    await work

@@ -1,0 +1,286 @@
+"""One run of `raftkv migrate` with its messages.
+
+check both clusters ─► copy all keys ─► follow changes ── Ctrl-C or --once ──► compare all keys ─► leases, users
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import click
+
+from raftkv.cli.clients import async_client_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.goformat import quote
+from raftkv.cli.migrate.copying import WHOLE_MAX, Copy, revision_of
+from raftkv.cli.options import Settings
+from raftkv.cli.printers import Migrated
+from raftkv.cli.rpc import Connection
+from raftkv.cli.signals import SIGNALS
+from raftkv.client import AsyncClient
+from raftkv.errors import FailedPrecondition, Outcome, PermissionDenied, RequestError
+from raftkv.pb import rpc_pb2
+
+FROM_FLAGS = ("--from-cacert", "--from-cert", "--from-key")
+KEY_SHOWN_MAX = 80
+CALL_S: Final = 15.0
+"""Timeout of a request, in seconds. After a timeout, the command prints a message and sends the request again."""
+
+OPERATIONS_MAX = 128
+"""Maximum number of operations in a transaction, with the default flags of a server."""
+
+ROOT = "root"
+"""The name of the role that always has all permissions."""
+
+SHOWN_S: Final = 0.5
+REPORTED_S: Final = 10.0
+"""Interval, in seconds, between two progress lines if stderr is not a terminal."""
+_CLEAR: Final = "\r\x1b[K"
+
+
+class Progress:
+    """Prints permanent lines and the current progress on stderr. On a terminal, one temporary line is updated with the
+    progress; otherwise, a new line is printed from time to time.
+    """
+
+    def __init__(self) -> None:
+        self.describe: Callable[[], str] = str
+        """Returns the current progress line, or an empty string to show nothing."""
+        self._is_terminal = sys.stderr.isatty()
+
+    def tell(self, line: str) -> None:
+        """Print a permanent line."""
+        click.echo(f"{_CLEAR if self._is_terminal else ''}{line}", err=True)
+
+    async def run(self) -> None:
+        """Print the progress at regular intervals, until this task is cancelled."""
+        shown = ""
+        try:
+            while True:
+                await asyncio.sleep(SHOWN_S if self._is_terminal else REPORTED_S)
+                line = self.describe()
+                if self._is_terminal:
+                    click.echo(f"{_CLEAR}{line}", err=True, nl=False)
+                elif line and line != shown:
+                    click.echo(line, err=True)
+                shown = line
+        finally:
+            if self._is_terminal:
+                click.echo(_CLEAR, err=True, nl=False)
+
+
+class Migration:
+    """One run of `raftkv migrate`."""
+
+    def __init__(
+        self, source: Settings, destination: Settings, prefix: bytes, *, replaces: bool, is_once: bool
+    ) -> None:
+        self._source = source
+        self._destination = destination
+        self._prefix = prefix
+        self._replaces = replaces
+        self._is_once = is_once
+        self._is_copied = False
+        self._progress = Progress()
+
+    async def run(self) -> Migrated:
+        """Run the whole migration.
+
+        Raises:
+            asyncio.CancelledError: a signal arrived before all keys were copied, or a second signal arrived after that.
+            Failure, RequestError: the migration cannot continue.
+        """
+        loop, task, is_to_end = asyncio.get_running_loop(), asyncio.current_task(), asyncio.Event()
+        assert task is not None, "asyncio.run makes one"
+
+        def signalled() -> None:
+            if self._is_copied and not is_to_end.is_set():
+                is_to_end.set()
+            else:
+                task.cancel()
+
+        for number in SIGNALS:
+            loop.add_signal_handler(number, signalled)
+        async with (
+            async_client_of(replace(self._source, command_timeout=CALL_S), FROM_FLAGS) as source,
+            async_client_of(replace(self._destination, command_timeout=CALL_S)) as destination,
+        ):
+            total = await self._look(source, destination)
+            showing = asyncio.create_task(self._progress.run())
+            try:
+                copy = Copy(source, destination, self._prefix, tell=self._progress.tell)
+                return await self._migrate(copy, total, is_to_end)
+            finally:
+                showing.cancel()
+                await asyncio.wait([showing])
+
+    async def _look(self, source: AsyncClient, destination: AsyncClient) -> int:
+        """Check that both clusters are suitable for a migration, and return the number of keys to copy.
+
+        Raises:
+            Failure: the destination has keys although --replace is not given, the source has no keys to replace them,
+                or both are the same cluster.
+        """
+        theirs = await source.status(timeout=self._source.command_timeout)
+        ours = await destination.status(timeout=self._destination.command_timeout)
+        before, now, after = [await revision_of(one) for one in (source, destination, source)]
+        # Two different clusters can have the same cluster ID, because IDs are computed from names and URLs, which are
+        # often the default ones.
+        if theirs.cluster_id == ours.cluster_id and before <= now <= after:
+            raise Failure("SOURCE and --endpoints are the same cluster; --endpoints says where to copy to")
+        held = await destination.count(prefix=self._prefix)
+        if held and not self._replaces:
+            raise Failure(
+                f"{', '.join(self._destination.endpoints)} has {held:,} keys already; allowed: an empty cluster, or "
+                "--replace, which changes and deletes them until they are those of SOURCE"
+            )
+        total = await source.count(prefix=self._prefix)
+        if held and not total:
+            raise Failure(
+                f"SOURCE has no keys: --replace would delete all {held:,} of {', '.join(self._destination.endpoints)}. Are the two the "
+                "wrong way round? --endpoints says where to copy to"
+            )
+        return total
+
+    async def _migrate(self, copy: Copy, total: int, is_to_end: asyncio.Event) -> Migrated:
+        progress, began = self._progress, time.monotonic()
+
+        def rate() -> str:
+            return f"{copy.looked_at / (time.monotonic() - began):,.0f} a second"
+
+        progress.describe = lambda: f"copying: {copy.looked_at:,} of {total:,} keys, {rate()}"
+        await copy.copy()
+        progress.tell(f"{copy.looked_at:,} keys are there after {time.monotonic() - began:.1f} s, {rate()}")
+        self._is_copied = True
+        if self._is_once:
+            is_to_end.set()
+        else:
+            progress.tell("following; stop whoever writes to the source, then press Ctrl-C to compare both and end")
+        progress.describe = lambda: f"following: {copy.changes:,} changes copied"
+        await copy.follow(is_to_end)
+        progress.describe = lambda: f"comparing: {copy.looked_at:,} of {total:,} keys"
+        found = await copy.compare()
+        progress.describe = str
+        leases = await asyncio.to_thread(hang_on_leases, self._source, self._destination, found.leased)
+        users, error = ((), "") if self._prefix else await self._copy_users()
+        if behind := await copy.behind():
+            progress.tell(
+                f"the source has changed {behind:,} times since: whoever still writes there is not copied any more"
+            )
+        if (ours := await copy.revision_here()) <= found.revision:
+            progress.tell(
+                f"revisions begin anew: {ours:,} here, {found.revision:,} at the source. Clients that remember them, Kubernetes' above all, "
+                "miss changes until they are restarted"
+            )
+        for key, reason in copy.left_out.items():
+            progress.tell(f"not copied: {shown(key)}: {reason}")
+        if copy.torn:
+            progress.tell(f"{copy.torn:,} transactions of more than {WHOLE_MAX:,} changes were copied in parts")
+        return Migrated(
+            keys=found.source.keys,
+            hash=found.source.digest.hexdigest(),
+            revision=found.revision,
+            changes=copy.changes,
+            leases=leases,
+            left_out=copy.left_out,
+            users=users,
+            error=error,
+        )
+
+    async def _copy_users(self) -> tuple[tuple[str, ...], str]:
+        """Copy users and roles, and return the names of the new users and an error message. If the source denies
+        permission to read its users, the method copies no users and roles, and returns no error message.
+        """
+        users: list[str] = []
+        failure = ""
+        try:
+            await asyncio.to_thread(copy_users, self._source, self._destination, users)
+        except PermissionDenied as error:
+            self._progress.tell(f"users and roles were not copied: {error}")
+        except RequestError as error:
+            failure = str(error)
+        if users:  # Even after an error, because the next run does not create these users again.
+            self._progress.tell(
+                f"users who have no password yet: {', '.join(users)}; raftkv user passwd NAME gives one. Do that before raftkv auth enable: "
+                "nobody gets in without one, not even to switch it off"
+            )
+        return tuple(users), failure
+
+
+def shown(key: bytes) -> str:
+    """Return a key as text, shortened if it is long."""
+    text = quote(key[:KEY_SHOWN_MAX]).decode()
+    return text if len(key) <= KEY_SHOWN_MAX else f"{text}... ({len(key):,} bytes)"
+
+
+def hang_on_leases(source: Settings, destination: Settings, leased: Mapping[int, Sequence[bytes]]) -> int:
+    """Grant the leases of the source at the destination with the same IDs and TTLs, and attach the copied keys to them.
+    Blocks.
+
+    Args:
+        source: cluster that has granted the leases. If a lease has already ended in the source, its keys are
+            deleted in the destination.
+        destination: cluster that already has the keys.
+        leased: keys of each lease, by the ID of the lease.
+
+    Returns:
+        Number of leases that still exist in the source.
+    """
+    count = 0
+    with Connection(source) as theirs, Connection(destination) as ours:
+        for lease, keys in leased.items():
+            ttl = theirs.lease_time_to_live(lease, keys=False).grantedTTL
+            if ttl > 0 and ours.lease_keep_alive(lease).TTL <= 0:  # An earlier run might have granted this lease.
+                ours.lease_grant(ttl, lease=lease)
+            count += ttl > 0
+            for start in range(0, len(keys), OPERATIONS_MAX):
+                part = keys[start : start + OPERATIONS_MAX]
+                ours.txn(rpc_pb2.TxnRequest(success=[_hung(key, lease) if ttl > 0 else _gone(key) for key in part]))
+    return count
+
+
+def _hung(key: bytes, lease: int) -> rpc_pb2.RequestOp:
+    return rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, lease=lease, ignore_value=True))
+
+
+def _gone(key: bytes) -> rpc_pb2.RequestOp:
+    return rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=key))
+
+
+def copy_users(source: Settings, destination: Settings, added: list[str]) -> None:
+    """Copy all roles with their permissions, and all users with their roles. Passwords are not copied, because etcd
+    does not return passwords or their hashes. Users that already exist in the destination keep their password. Blocks.
+
+    The names of the users that were created in the destination are appended to `added`, even if an error follows. Each
+    new user has a random password that nobody knows.
+
+    Raises:
+        PermissionDenied: the user who is logged in at the source does not have the role root.
+        RequestError
+    """
+    with Connection(source) as theirs, Connection(destination) as ours:
+        for role in theirs.auth("RoleList").roles:
+            with suppress(FailedPrecondition):  # The destination already has this role.
+                ours.auth("RoleAdd", name=role)
+            if role != ROOT:
+                for permission in theirs.auth("RoleGet", role=role).perm:
+                    ours.auth("RoleGrantPermission", name=role, perm=permission)
+        for user in theirs.auth("UserList").users:
+            try:
+                ours.auth("UserAdd", name=user, password=secrets.token_urlsafe())
+                added.append(user)
+            except FailedPrecondition:  # The destination already has this user.
+                pass
+            except RequestError as error:
+                if error.outcome is Outcome.UNKNOWN:
+                    added.append(user)
+                raise
+            for role in theirs.auth("UserGet", name=user).roles:
+                ours.auth("UserGrantRole", user=user, role=role)

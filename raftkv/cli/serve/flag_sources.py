@@ -1,0 +1,303 @@
+"""Reads a node's flags from the command line, variables or a file, and turns them into arguments for one parser.
+
+    -name n1 --auto-tls ─┐
+    $RAFTKV_NAME         ├─► --name=n1 --auto-tls=true …, and the source of each flag
+    $ETCD_NAME           │
+    etcd.conf.yml, alone ┘
+
+The command line takes precedence over RAFTKV_ variables, which take precedence over ETCD_ variables. As in etcd, a node
+with a configuration file ignores all other flags and environment variables. The log lists the flags and variables that
+are ignored because of a configuration file.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from decimal import Decimal, InvalidOperation
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftkv.cli.options import GLOBAL_OPTIONS, Duration
+from raftkv.cli.serve.etcd_flags import Given, is_on
+from raftkv.cli.text_input import text_of
+from raftkv.errors import ConfigError
+
+PREFIXES = ("RAFTKV_", "ETCD_")
+CONFIG_FILE = "--config-file"
+
+_OTHERS = re.compile(
+    r"(RAFTKV|ETCD)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)"
+    r"|ETCD_(LOCK|WATCH)_\w+|RAFTKV_LOCAL_DIR"
+)
+"""Environment variables that begin with RAFTKV_ or ETCD_, but do not set a flag. Kubernetes sets variables such as
+ETCD_SERVICE_HOST for services named etcd or raftkv. `raftkv lock` and `raftkv watch` set variables such as
+ETCD_LOCK_KEY for the commands that they run. `raftkv cluster` reads RAFTKV_LOCAL_DIR.
+"""
+
+SECTIONS = {"client-transport-security": "client-", "peer-transport-security": "peer-"}
+"""Maps each section of etcd's configuration file to a prefix. The prefix and a key of the section together form the
+name of a flag.
+"""
+_IN_SECTIONS = {
+    "client-cert-file": "cert-file",
+    "client-key-file": "key-file",
+    "client-client-cert-file": "client-cert-file",
+    "client-client-key-file": "client-key-file",
+    "client-client-cert-auth": "client-cert-auth",
+    "client-trusted-ca-file": "trusted-ca-file",
+    "client-auto-tls": "auto-tls",
+    "client-allowed-hostname": "client-cert-allowed-hostname",
+    "client-allowed-hostnames": "client-cert-allowed-hostname",
+    "peer-allowed-cn": "peer-cert-allowed-cn",
+    "peer-allowed-hostname": "peer-cert-allowed-hostname",
+    "peer-allowed-hostnames": "peer-cert-allowed-hostname",
+}
+"""Flags whose names do not follow from the section and the key in etcd's configuration file. For example, `cert-file`
+in the section `client-transport-security` sets the flag --cert-file, not --client-cert-file.
+"""
+NUMERIC_TYPES = ("integer", "duration", "retention")
+"""Names of the flag types that accept numbers."""
+WHOLE_DIGITS_MAX = 30
+_AROUND_VALUES = re.compile(r"^([ \t]*(?:- *)?[\w-]+:)[ \t]+|[ \t]+$", re.MULTILINE)
+_MARK = "\N{ZERO WIDTH NO-BREAK SPACE}"
+"""A byte-order mark. If an environment file begins with a byte-order mark, the mark can become part of the name of the
+first variable.
+"""
+_QUOTED = re.compile(r"""^(["'])(.*)\1$""", re.DOTALL)
+"""Matches a value in quotes. Tools that read environment files can leave the quotes in the value of a variable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Words:
+    """Flags from all sources.
+
+    Attributes:
+        given: the known flags with their values.
+        others: all other arguments, which click handles (such as --help) or rejects.
+        notes: warnings for the log.
+    """
+
+    given: list[Given]
+    others: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+def gather(arguments: Sequence[str], options: Mapping[str, click.Option], environment: Mapping[str, str]) -> Words:
+    """Collect the flags from the command line, environment variables and the configuration file.
+
+    Args:
+        arguments: arguments of the command line.
+        options: all known flags by name, with dashes. A flag with several names has an entry for each name.
+        environment: environment variables of the process.
+
+    Raises:
+        ConfigError: the configuration file cannot be read, or does not contain flags.
+    """
+    given, others = from_command_line(arguments, options)
+    if any(word in options and options[word].is_eager for word in others):
+        return Words([], others)
+    variables, notes = from_environment(environment, options)
+    file = next((one for one in reversed(given) if one.name == CONFIG_FILE and one.value), None) or next(
+        (one for one in variables if one.name == CONFIG_FILE), None
+    )
+    if file is None:
+        said = {options[one.name] for one in given}
+        return Words(given + [one for one in variables if options[one.name] not in said], others, notes)
+    in_file, notes_on_file = from_file(file, options)
+    beside = [one.where or one.name for one in given + variables if one.name != CONFIG_FILE]
+    if beside:
+        notes_on_file.append(f"{file.value} counts alone, as in etcd: nobody looked at {', '.join(beside)}")
+    return Words(in_file, others, notes + notes_on_file)
+
+
+def from_command_line(arguments: Sequence[str], options: Mapping[str, click.Option]) -> tuple[list[Given], list[str]]:
+    """Parse flags like Go's `flag` package: a flag begins with one dash or two, and its value follows after `=` or in
+    the next argument. Boolean flags need no value.
+    """
+    given: list[Given] = []
+    others: list[str] = []
+    words = iter(arguments)
+    for word in words:
+        name, equals, value = word.partition("=")
+        name = "--" + name.lstrip("-")
+        option = options.get(name) if re.match(r"--?\w", word) else None
+        if option is None:
+            others.append(word)
+        elif option.is_eager:
+            others.append(name)
+        elif equals or is_switch(option):
+            given.append(Given(name, value if equals else "true"))
+        elif (following := next(words, None)) is not None:
+            given.append(Given(name, following))
+        else:
+            others.append(name)
+    return given, others
+
+
+def is_switch(option: click.Option) -> bool:
+    """Return whether a flag is boolean, so that it needs no value."""
+    return option.is_flag or bool(getattr(option, "is_switch", False))
+
+
+def from_environment(
+    environment: Mapping[str, str], options: Mapping[str, click.Option]
+) -> tuple[list[Given], list[str]]:
+    """Read flags from environment variables. A variable with the prefix RAFTKV_ takes precedence over the same variable
+    with the prefix ETCD_. Also returns a log line for each unknown variable.
+    """
+    names = {
+        name.removeprefix("--").replace("-", "_").upper(): name
+        for name, option in options.items()
+        if name.startswith("--") and not option.is_eager  # $ETCD_VERSION does not set the flag --version.
+    }
+    of_commands = {f"RAFTKV_{option.name.upper()}" for option in GLOBAL_OPTIONS if option.name}
+    environment = {name.removeprefix(_MARK): value for name, value in environment.items()}
+    given: dict[click.Option, list[Given]] = {}
+    notes = []
+    for variable in sorted(environment, key=lambda name: (not name.startswith(PREFIXES[0]), name)):
+        prefix = next((one for one in PREFIXES if variable.startswith(one)), None)
+        if prefix is None:
+            continue
+        value = _QUOTED.sub(r"\2", environment[variable].strip())
+        name = names.get(variable.removeprefix(prefix))
+        if name is None:
+            if variable not in of_commands and not _OTHERS.fullmatch(variable):
+                notes.append(f"${variable} is unknown, and has no effect{_nearest(variable, prefix, names)}")
+        elif value:
+            values = value.split() if options[name].multiple else [value]
+            given.setdefault(options[name], [Given(name, one, f"${variable}") for one in values])
+    return [one for found in given.values() for one in found], notes
+
+
+def _nearest(word: str, prefix: str, names: Mapping[str, Any] | Sequence[str]) -> str:
+    near = get_close_matches(word.removeprefix(prefix), list(names), n=1, cutoff=0.65)
+    return f"; did you mean {'$' if prefix else ''}{prefix}{near[0]}?" if near else ""
+
+
+def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Given], list[str]]:
+    """Read flags from a YAML file, which has the format of etcd's configuration file. Also returns a log line for each
+    unknown key.
+
+    Raises:
+        ConfigError: the file is invalid; the message names the line.
+    """
+    given: list[Given] = []
+    notes: list[str] = []
+    line_of_name: dict[str, int] = {}
+    for key, value, line in _entries(file):
+        name = f"--{key}"
+        where = f"{file.value}, line {line}"
+        if name in line_of_name:
+            raise ConfigError(f"{where}: {key}: stands in line {line_of_name[name]} too")
+        line_of_name[name] = line
+        option = options.get(name)
+        if option is None or option.is_eager or name == CONFIG_FILE:
+            known = [one.removeprefix("--") for one in options if one.startswith("--")]
+            notes.append(f"{where}: {key} is unknown, and has no effect{_nearest(key, '', known)}")
+            continue
+        values = value if option.multiple else [",".join(value)]
+        if option.type.name in NUMERIC_TYPES:
+            values = [_without_exponent(one) for one in values]
+        if isinstance(option.type, Duration):
+            # In etcd's configuration file, a duration without a unit is in nanoseconds.
+            values = [f"{one}ns" if one.isdecimal() else one for one in values]
+        given += [Given(name, one, where) for one in values if one]
+    return given, notes
+
+
+def _without_exponent(text: str) -> str:
+    """If the text is a whole number with an exponent, return the number without an exponent. Return any other text
+    unchanged. Helm writes large numbers as `8.589934592e+09`.
+    """
+    try:
+        number = Decimal(text)
+    except InvalidOperation:
+        return text
+    is_whole = number.is_finite() and number.adjusted() < WHOLE_DIGITS_MAX and number == int(number)
+    return str(int(number)) if is_whole else text
+
+
+def _entries(file: Given) -> Iterator[tuple[str, list[str], int]]:
+    """Read all entries of the configuration file, including the entries in its sections. For each entry, yield the name
+    of the flag, the values and the line number.
+    """
+    import yaml  # Most nodes have no configuration file, and do not need this import.
+
+    called = file.where or file.name
+    path = Path(file.value)
+    try:
+        text = text_of(path.read_bytes())
+        root = yaml.compose(_without_tabs(text), Loader=yaml.SafeLoader)
+    except OSError as error:
+        raise ConfigError(f"{called}: {path}: {error.strerror or error}") from None
+    except UnicodeDecodeError as error:
+        raise ConfigError(f"{called}: {path}: is no text in {error.encoding.upper()}; save it as UTF-8") from None
+    except yaml.MarkedYAMLError as error:
+        line = f", line {error.problem_mark.line + 1}" if error.problem_mark else ""
+        raise ConfigError(f"{path}{line}: {error.problem or error.context}; expected are lines like name: n1") from None
+    except yaml.YAMLError as error:
+        raise ConfigError(f"{path}: {' '.join(str(error).split())}") from None
+    if root is None:
+        if not text.strip():  # An empty file is probably a mistake, and must not start a new, empty store.
+            raise ConfigError(f"{called}: {path}: is empty; expected are lines like name: n1")
+        return
+    for key, node in _pairs(root, path):
+        if key.value in SECTIONS:
+            for inner, value in _pairs(node, path):
+                name = SECTIONS[key.value] + inner.value
+                yield _IN_SECTIONS.get(name, name), _values(inner, value, path), inner.start_mark.line + 1
+        else:
+            yield key.value, _values(key, node, path), key.start_mark.line + 1
+
+
+def _without_tabs(text: str) -> str:
+    """Replace tabs and non-breaking spaces by normal spaces, because the YAML parser rejects them in indentations and
+    around values.
+    """
+    text = _AROUND_VALUES.sub(lambda found: f"{found[1]} " if found[1] else "", text.replace("\N{NO-BREAK SPACE}", " "))
+    indents = [len(found) for found in re.findall(r"^( +)\S", text, re.MULTILINE)]
+    return re.sub(
+        r"^ *\t[ \t]*", lambda found: " " * min(indents, default=2) * found[0].count("\t"), text, flags=re.MULTILINE
+    )
+
+
+def _pairs(node: Any, path: Path) -> list[tuple[Any, Any]]:
+    if node.id == "scalar" and _is_nothing(node):
+        return []
+    if node.id != "mapping" or any(key.id != "scalar" for key, _ in node.value):
+        raise ConfigError(f"{path}, line {node.start_mark.line + 1}: expected are lines like name: n1")
+    return list(node.value)
+
+
+def _values(key: Any, node: Any, path: Path) -> list[str]:
+    nodes = node.value if node.id == "sequence" else [node]
+    if any(one.id != "scalar" for one in nodes):
+        raise ConfigError(
+            f"{path}, line {node.start_mark.line + 1}: {key.value}: is a section; allowed is a value, or a list of some"
+        )
+    return [one.value for one in nodes if not _is_nothing(one)]
+
+
+def _is_nothing(node: Any) -> bool:
+    return bool(node.tag == "tag:yaml.org,2002:null")
+
+
+def words_for(options: Mapping[str, click.Option], given: Sequence[Given]) -> list[str]:
+    """Convert flags to command-line arguments for click.
+
+    Raises:
+        ConfigError: the value of a boolean flag is neither true nor false.
+    """
+    words = []
+    for one in given:
+        option = options[one.name]
+        if option.is_flag:
+            words += [one.name] if is_on(one.value, one.called) else option.secondary_opts[:1]
+        else:
+            words.append(f"{one.name}={one.value}")
+    return words

@@ -1,0 +1,183 @@
+"""Leases for keys with a TTL. Many keys share one lease, which is never renewed.
+
+    put("session/ann", …, ttl=3600) ─┐
+    put("session/bob", …, ttl=3600) ─┼─► one lease of 3600 s, granted at most 36 s ago, with at most 1000 keys
+    create("seen/4711", …, ttl=3590) ┘
+
+A hundred thousand keys therefore need only a few hundred leases, and keys that expire at the same time are deleted in
+small steps. A key expires up to 1 % early, and at most half a second late.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left, insort
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, SupportsIndex, TypeVar
+from weakref import WeakValueDictionary
+
+from raftkv.client.coordination.loop_tasks import EngineProvider
+from raftkv.client.coordination.lease_validity import now
+from raftkv.client.coordination.leasing import checked_ttl, grant, new_lease_id
+from raftkv.client.operation import Operation
+from raftkv.client.transport.outcomes import too_late
+from raftkv.errors import LEASE_NOT_FOUND, ConfigError, NotFound, RequestError
+
+T = TypeVar("T")
+
+EARLY: Final = 0.01
+"""A key can expire earlier than requested, by at most this fraction of its TTL."""
+KEYS_MAX: Final = 1000
+"""Maximum number of keys that are attached to one lease. When a lease expires, servers delete all its keys in one step.
+"""
+KEYS_SPARE: Final = KEYS_MAX // 2
+"""The client requests the next lease early, when the current lease has room for only `KEYS_SPARE` more keys. A program
+that writes many keys therefore does not wait for a new lease.
+"""
+GRANT_S: Final = 5.0
+"""Time limit for the request of the next lease."""
+
+
+@dataclass(slots=True, eq=False)
+class SharedLease:
+    """A lease for several keys with a TTL, which is not renewed.
+
+    Attributes:
+        id: the ID of the lease.
+        expires_at: earliest time at which the lease expires, by the clock of `lease_validity.now`.
+        keys_left: number of further keys that can be attached.
+    """
+
+    id: int
+    expires_at: float
+    keys_left: int = KEYS_MAX
+
+
+class ExpiryLeases:
+    """The shared leases of one client. Use this object only on the client's event loop."""
+
+    def __init__(self, home: EngineProvider) -> None:
+        self._home = home
+        self._leases: list[SharedLease] = []
+        """The leases in the order in which they expire."""
+        self._least_ttl = 0
+        """The shortest TTL that the servers grant, as far as this client knows."""
+        self._granting: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
+        self._next_leases = set[asyncio.Task[None]]()
+        """Requests for leases that will be needed soon."""
+
+    async def write(self, make: Callable[[int], Operation[T]], ttl: int, timeout: float) -> T:
+        """Write a key that expires after a TTL.
+
+        Args:
+            make: function that creates the request, given the ID of a lease.
+            ttl: seconds from this call until the key expires.
+            timeout: seconds.
+
+        Raises:
+            RequestError: the request failed. The `outcome` of the exception says whether the write might have been
+                applied.
+        """
+        asked_at = now()
+        end = asked_at + timeout
+        while True:
+            # In most cases, there is already a suitable lease, so this check saves the slower call of `take`.
+            shared = self._find(ttl, 1, asked_at)
+            lease = (
+                await self.take(ttl, timeout=end - now()) if shared is None else self._attach(shared, 1, ttl, asked_at)
+            )
+            try:
+                return await self._home.usable().perform(make(lease), max(0.001, end - now()))
+            except NotFound as error:
+                if not self.forget(error) or now() >= end:
+                    raise
+
+    async def take(self, ttl: int, *, keys: int = 1, timeout: float) -> int:
+        """Return the ID of a lease that expires in `ttl` seconds, and to which `keys` further keys can be attached (at
+        most `KEYS_MAX`).
+
+        Raises:
+            RequestError: no lease was granted in time.
+        """
+        asked_at = now()
+        end = asked_at + timeout
+        while (lease := self._find(ttl, keys, asked_at)) is None:
+            granting = self._granting.setdefault(ttl, asyncio.Lock())
+            try:
+                async with asyncio.timeout(end - now()):
+                    await granting.acquire()
+            except TimeoutError:
+                raise too_late("no lease was granted for a key that expires") from None
+            try:
+                if (lease := self._find(ttl, keys, asked_at)) is not None:
+                    break
+                await self._grant(ttl, max(0.001, end - now()))
+            finally:
+                granting.release()
+        return self._attach(lease, keys, ttl, asked_at)
+
+    def forget(self, error: RequestError) -> bool:
+        """If `error` says that a lease does not exist, stop attaching keys to the leases that the client has requested
+        so far. A requested lease can disappear because someone has revoked it, or because the state of the servers was
+        replaced.
+        """
+        is_gone = error.message == LEASE_NOT_FOUND
+        if is_gone:
+            self._leases.clear()
+        return is_gone
+
+    def _find(self, ttl: int, keys: int, asked_at: float) -> SharedLease | None:
+        seconds = max(ttl, self._least_ttl)
+        first = bisect_left(self._leases, asked_at + (1 - EARLY) * seconds, key=_expiry)
+        latest = now() + seconds
+        for lease in self._leases[first:]:
+            if lease.expires_at > latest:
+                return None
+            if lease.keys_left >= keys:
+                return lease
+        return None
+
+    def _attach(self, lease: SharedLease, keys: int, ttl: int, asked_at: float) -> int:
+        """Reserve room for `keys` more keys on the lease, and return the ID of the lease."""
+        had_spare = lease.keys_left > KEYS_SPARE
+        lease.keys_left -= keys
+        if had_spare and lease.keys_left <= KEYS_SPARE:
+            task = asyncio.create_task(self._grant_next(ttl, asked_at), name="raftkv-next-lease")
+            self._next_leases.add(task)
+            task.add_done_callback(self._next_leases.discard)
+        return lease.id
+
+    async def _grant_next(self, ttl: int, asked_at: float) -> None:
+        """Request the next lease in advance, unless a waiting write has already requested one."""
+        granting = self._granting.setdefault(ttl, asyncio.Lock())
+        with suppress(RequestError):
+            # If this request fails, the next write that needs a lease repeats the request, and reports any error.
+            async with granting:
+                if self._find(ttl, KEYS_SPARE + 1, asked_at) is None:
+                    await self._grant(ttl, GRANT_S)
+
+    async def _grant(self, ttl: int, timeout: float) -> None:
+        sent_at = now()
+        lease_id = new_lease_id()
+        granted_ttl = await grant(self._home, lease_id, ttl, timeout)
+        if granted_ttl > ttl:
+            self._least_ttl = granted_ttl
+        del self._leases[: bisect_left(self._leases, sent_at, key=_expiry)]
+        insort(self._leases, SharedLease(lease_id, sent_at + granted_ttl), key=_expiry)
+
+
+def checked_lifetime(ttl: int | None, lease: SupportsIndex) -> int | None:
+    """Check the TTL of a key.
+
+    Raises:
+        ConfigError: the TTL is not a whole number greater than 0, or the key also has a lease.
+    """
+    if ttl is not None and lease != 0:
+        raise ConfigError("a key has either a ttl or a lease, not both")
+    return None if ttl is None else checked_ttl(ttl)
+
+
+def _expiry(lease: SharedLease) -> float:
+    return lease.expires_at

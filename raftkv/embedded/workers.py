@@ -1,0 +1,147 @@
+"""Counts the processes of the application (workers) that use the member, and sends them the state of the member.
+
+Each worker keeps one connection to the member open. The kernel closes this connection when the worker ends, even if the
+worker was killed. The member sends lines of JSON:
+
+    {"state": "starting", "text": "waits for 10.0.0.3:2380"}
+    {"state": "ready", "name": "app@10.0.0.1", "version": "1.2.0"}
+    {"state": "replaced", "version": "1.2.0"}     it stops, because a worker has sent `replace`
+    {"state": "failed", "text": "--listen-peer-urls: cannot listen on …"}
+    {"state": "stays"}       to a worker that leaves: the member runs on
+
+The lines "starting" and "ready" also have the field "settings", with the settings that the member was started with.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Final, cast
+
+from raftkv.embedded.directory import Settings
+from raftkv.net.listeners.ports import bound_sockets
+
+FIRST_WORKER_S: Final = 30.0
+"""Time, in seconds, for which a new member waits until the first worker connects. If no worker connects, the member
+stops, because the worker that started it might have been killed.
+"""
+
+
+class Attendance:
+    """The socket to which the workers of this host connect.
+
+    Args:
+        path: path of the socket.
+        settings: settings of the member.
+    """
+
+    def __init__(self, path: Path, settings: Settings) -> None:
+        self._path = path
+        self._settings = settings
+        self._linger_s = settings.linger_s
+        self._line = b""
+        self._workers: set[_Worker] = set()
+        self._changed = asyncio.Event()
+        self.replacing = asyncio.Event()
+        """Set when a worker with a newer version of raftkv wants to replace this member."""
+        self._server: asyncio.Server | None = None
+        self.tell("starting", text="starts")
+
+    async def open(self) -> None:
+        """Accept workers.
+
+        Raises:
+            ListenError: the socket cannot be created.
+        """
+        (bound,) = bound_sockets(f"unix://{self._path}", flag="the socket for workers")
+        self._server = await asyncio.get_running_loop().create_unix_server(lambda: _Worker(self), sock=bound)
+
+    async def close(self) -> None:
+        """Disconnect all workers."""
+        if self._server is not None:
+            self._server.close()
+        for worker in list(self._workers):
+            worker.transport.close()
+        await asyncio.sleep(0)
+
+    def tell(self, state: str, **details: str) -> None:
+        """Send the member's state to all workers, and to each worker that connects later."""
+        settings = {"settings": self._settings.as_json()} if state in ("starting", "ready") else {}
+        line = json.dumps({"state": state, **details, **settings}).encode() + b"\n"
+        if line != self._line:
+            self._line = line
+            for worker in self._workers:
+                worker.transport.write(line)
+
+    async def somebody(self) -> None:
+        """Wait until a worker is connected."""
+        while not self._workers:
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def nobody(self) -> None:
+        """Wait until no worker is connected."""
+        while self._workers:
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def deserted(self) -> None:
+        """Wait until no worker has been connected for `linger_s` seconds."""
+        if not self._workers:
+            await self._arrival(FIRST_WORKER_S)
+        while True:
+            await self.nobody()
+            if not await self._arrival(self._linger_s):
+                return
+
+    async def _arrival(self, within_s: float) -> bool:
+        try:
+            async with asyncio.timeout(within_s):
+                await self.somebody()
+        except TimeoutError:
+            return bool(self._workers)
+        return True
+
+    def arrived(self, worker: _Worker) -> None:
+        self._workers.add(worker)
+        worker.transport.write(self._line)
+        self._changed.set()
+
+    def left(self, worker: _Worker) -> None:
+        self._workers.discard(worker)
+        self._changed.set()
+
+    @property
+    def ends_now(self) -> bool:
+        """Whether the member stops at once, without waiting for another worker to connect."""
+        return not self._workers and not self._linger_s
+
+
+class _Worker(asyncio.Protocol):
+    """The member's connection to one worker process of the application. The only message that a worker sends to the
+    member is `replace`.
+    """
+
+    def __init__(self, attendance: Attendance) -> None:
+        self._attendance = attendance
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        self._attendance.arrived(self)
+
+    def data_received(self, data: bytes) -> None:
+        if data == b"replace\n":
+            self._attendance.replacing.set()
+
+    def eof_received(self) -> bool:
+        """The worker has closed its side of the connection, because it no longer uses the member. If the last worker
+        has left and the member stops, the connection stays open until the member's process has ended.
+        """
+        self._attendance.left(self)
+        if not self._attendance.ends_now:
+            self.transport.write(b'{"state": "stays"}\n')
+        return self._attendance.ends_now
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._attendance.left(self)

@@ -1,0 +1,67 @@
+"""`raftkv doctor --may-stop NAME --wait LIMIT` waits only if that can help."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftkv.cli.diagnosis import doctor
+from raftkv.cli.diagnosis.reports import NoAnswer
+from raftkv.cli.exits import Failure
+from tests.diagnosis.doctor.reports import cluster_of, healthy, without
+
+LONG_S = 1000.0
+
+
+class Scripted:
+    """Replaces the members: their reports in order, and then always the last one."""
+
+    def __init__(self, *answers: Any) -> None:
+        self._answers = list(answers)
+
+    def ask(self) -> Any:
+        answer = self._answers.pop(0) if len(self._answers) > 1 else self._answers[0]
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(doctor, "ASK_AGAIN_S", 0.0)
+
+
+def lacking_n3() -> Any:
+    reports = healthy()
+    without("n3", reports)
+    return cluster_of(reports, {3: "connection refused"})
+
+
+def test_doctor_wait_ends_when_the_missing_member_returns(capfd: pytest.CaptureFixture[str]) -> None:
+    members: Any = Scripted(lacking_n3(), NoAnswer("no node answers"), lacking_n3(), cluster_of(healthy()))
+
+    _, verdict = doctor.verdict_within(LONG_S, members, "n2")
+
+    assert verdict.may_stop
+    assert "waiting: n1 would be left of 3, and 2 are needed; n3 does not answer" in capfd.readouterr().err
+
+
+def test_doctor_wait_ends_at_its_timeout() -> None:
+    missing: Any = Scripted(lacking_n3())
+    assert not doctor.verdict_within(0.01, missing, "n2")[1].may_stop
+
+    silent: Any = Scripted(NoAnswer("no node answers"))
+    with pytest.raises(NoAnswer):
+        doctor.verdict_within(0.01, silent, "n2")
+
+
+def test_doctor_wait_ends_at_once_if_waiting_does_not_help() -> None:
+    two: Any = Scripted(cluster_of(healthy("n1 n2")))
+    assert not doctor.verdict_within(LONG_S, two, "n2")[1].may_stop
+    with pytest.raises(Failure, match='no member "n9"; allowed: n1, n2'):
+        doctor.verdict_within(LONG_S, two, "n9")
+
+    older: Any = Scripted(Failure("127.0.0.1:2379: not a raftkv server, or an older one"))
+    with pytest.raises(Failure, match="an older one"):
+        doctor.verdict_within(LONG_S, older, "n2")

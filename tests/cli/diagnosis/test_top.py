@@ -1,0 +1,108 @@
+"""`raftkv top` on real nodes: once for a file, and live on a terminal."""
+
+from __future__ import annotations
+
+import io
+import os
+import pty
+import re
+import subprocess
+import sys
+import termios
+import time
+from collections.abc import Iterator
+
+import pytest
+from rich.console import Console
+
+from raftkv.cli.diagnosis.top_view import Screen
+from raftkv.lab.cluster import LocalCluster
+from raftkv.pb import report_pb2
+from tests.cli.conftest import Command
+from tests.diagnosis.doctor.reports import cluster_of, healthy
+from tests.failover.conftest import PATIENT
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with LocalCluster.temporary(proxy=False, flags=PATIENT, parent=tmp_path_factory.mktemp("top")) as cluster:
+        cluster.up()
+        yield cluster
+
+
+def test_top_runs_on_a_terminal_until_ctrl_c(cluster: LocalCluster) -> None:
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-m", "raftkv", "--endpoints", cluster.endpoint("n2"), "top", "--interval", "100ms"]
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True) as process:
+        os.close(theirs)
+        shown = b""
+        while shown.count(b"more may fail") < 3:
+            shown += os.read(ours, 65536)
+        process.send_signal(2)
+        while process.poll() is None:
+            try:
+                os.read(ours, 65536)
+            except OSError:  # The other end is closed.
+                break
+        assert process.wait(20) == 130
+    os.close(ours)
+
+
+def test_q_ends_top_and_restores_the_terminal(cluster: LocalCluster) -> None:
+    ours, theirs = pty.openpty()
+    before = termios.tcgetattr(theirs)
+    command = [sys.executable, "-m", "raftkv", "--endpoints", cluster.endpoint("n2"), "top", "--interval", "1m"]
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True) as process:
+        shown = b""
+        while b"more may fail" not in shown:
+            shown += os.read(ours, 65536)
+        os.write(ours, b"xq")
+        assert process.wait(20) == 0
+    assert termios.tcgetattr(theirs) == before
+    os.close(theirs)
+    os.close(ours)
+
+
+@pytest.mark.usefixtures("busy_host")
+def test_top_without_a_terminal_prints_the_cluster_once(raftkv: Command, cluster: LocalCluster) -> None:
+    leader = cluster.wait_for_leader()
+    cluster.kill(leader)
+    cluster.wait_for_leader(other_than=leader)
+
+    outcome = raftkv("--endpoints", ",".join(cluster.endpoints.values()), "top", "--interval", "100ms")
+
+    text = outcome.out.decode()
+    assert (outcome.code, outcome.err) == (0, b"")
+    successor, _, rest = text.removeprefix("0 more may fail   ").partition(" ")
+    assert successor in set(cluster.names) - {leader}, text
+    assert rest.startswith("leads term ")
+    assert re.search(rf"^{leader} +silent .*connection refused", text, re.M)
+    assert re.search(rf"^{successor} +leader +0 ", text, re.M)
+    assert f"no more member may fail: {leader} is missing already" in text
+    assert re.search(
+        rf"^\d{{4}}-\d\d-\d\d \d\d:\d\d:\d\d  {leader} died; n\d became leader in term \d+ after", text, re.M
+    )
+    assert "\x1b" not in text
+
+
+def test_top_shows_broken_links_and_the_last_drill() -> None:
+    reports = healthy()
+    reports["n3"].links[0].trouble = "cut off by a drill"
+    for report in reports.values():
+        report.drill.CopyFrom(report_pb2.Drill(at=time.time() - 120, passed=True, outage=0.022))
+    screen = Screen()
+    screen.add(cluster_of(reports))
+    console = Console(width=140, file=io.StringIO())
+
+    console.print(screen.draw())
+
+    text = console.file.getvalue()
+    assert "n3 and n1 do not reach each other: cut off by a drill\n" in text
+    assert "last drill passed 2 min 0 s ago: at most 22 ms without a write or a read\n" in text
+
+
+def test_top_without_a_reachable_node_prints_one_line(raftkv: Command, dead_endpoint: str) -> None:
+    outcome = raftkv("--endpoints", dead_endpoint, "top")
+
+    assert (outcome.code, outcome.out) == (1, b"")
+    assert outcome.err.decode().startswith(f"Error: no node answers: {dead_endpoint}: ")

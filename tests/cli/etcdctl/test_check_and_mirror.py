@@ -1,0 +1,183 @@
+"""`raftkv check perf` and `raftkv make-mirror`, compared with etcdctl on a real etcd."""
+
+from __future__ import annotations
+
+import os
+import pty
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+import raftkv as library
+from raftkv.cli.etcdctl.check import LOADS, Times, judgement
+from tests.cli.conftest import Command, Etcd, etcdctl
+
+WAIT_S = 30.0
+
+# check perf
+
+
+def test_check_perf_reports_the_same_errors_as_etcdctl(etcd: Etcd, raftkv: Command) -> None:
+    etcdctl("--endpoints", etcd.endpoint, "put", "/there/k", "v")
+    for words in (["check", "perf", "--load", "bad"], ["check", "perf", "--prefix", "/there/"]):
+        theirs = etcdctl("--endpoints", etcd.endpoint, *words)
+        ours = raftkv("--endpoints", etcd.endpoint, *words)
+        assert (ours.code, ours.out) == (theirs.code, theirs.out), words
+        assert ours.err == theirs.err, words
+
+
+def test_check_perf_prints_a_verdict_and_deletes_its_keys(etcd: Etcd, raftkv: Command) -> None:
+    words = ["check", "perf", "--duration", "1s", "--prefix", "/check/", "--auto-compact", "--auto-defrag"]
+
+    done = raftkv("--endpoints", etcd.endpoint, *words)
+
+    lines = done.out.decode().splitlines()
+    revision = re.fullmatch(r"Compacting with revision (\d+)", lines[0])
+    assert revision is not None
+    assert lines[1:4] == [
+        f"Compacted with revision {revision[1]}",
+        f'Defragmenting "{etcd.endpoint}"',
+        f'Defragmented "{etcd.endpoint}"',
+    ]
+    for line, pattern in zip(
+        lines[4:],
+        (
+            r"(PASS: Throughput is|FAIL: Throughput too low:) \d+ writes/s",
+            r"(PASS: Slowest request took|Slowest request took too long:) \d+\.\d{6}s",
+            r"(PASS: Stddev is|Stddev too high:) \d+\.\d{6}s",
+            r"PASS|FAIL",
+        ),
+        strict=True,
+    ):
+        assert re.fullmatch(pattern, line), line
+    assert done.code == (0 if lines[-1] == "PASS" else 1)
+    assert etcdctl("--endpoints", etcd.endpoint, "get", "/check/", "--prefix").out == b""
+
+
+@pytest.mark.parametrize(
+    ("times", "expected"),
+    [
+        (Times([0.001] * 140, Counter(), 1.0), ["PASS: Throughput is 141 writes/s", "PASS"]),
+        (Times([0.001] * 100, Counter(), 1.0), ["FAIL: Throughput too low: 101 writes/s", "FAIL"]),
+        (Times([0.001] * 149 + [0.6], Counter(), 1.0), ["Slowest request took too long: 0.600000s", "FAIL"]),
+        (Times([0.001, 0.4] * 75, Counter(), 1.0), ["Stddev too high: 0.199500s", "FAIL"]),
+        (Times([0.001] * 150, Counter({"no": 2}), 1.0), ["FAIL: too many errors", "FAIL: ERROR(no) -> 2", "FAIL"]),
+        (Times(), ["FAIL: Throughput too low: 1 writes/s", "FAIL"]),
+    ],
+)
+def test_check_perf_passes_only_if_throughput_and_latency_suffice(times: Times, expected: list[str]) -> None:
+    lines, is_fast_enough = judgement(times, LOADS["s"])
+
+    assert [line for line in lines if line in expected] == expected
+    assert is_fast_enough == (lines[-1] == "PASS")
+
+
+# make-mirror
+
+
+@contextmanager
+def mirroring(source: Etcd, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+    command = [sys.executable, "-m", "raftkv", "--endpoints", source.endpoint, "make-mirror", *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def wait_until_mirrored(kv: library.Client, expected: dict[bytes, bytes]) -> None:
+    end = time.monotonic() + WAIT_S
+    while (found := {item.key: item.value for item in kv.range()}) != expected:
+        assert time.monotonic() < end, found
+        time.sleep(0.02)
+
+
+def test_make_mirror_copies_existing_and_new_keys(etcd_pair: tuple[Etcd, Etcd]) -> None:
+    source, destination = etcd_pair
+    with library.connect(source.endpoint) as here, library.connect(destination.endpoint) as there:
+        for number in range(300):
+            here.put(f"app/{number:03}", "old")
+        here.put("other", "v")
+        expected = {b"copy/%03d" % number: b"old" for number in range(300)}
+        with mirroring(source, "--prefix", "app/", "--dest-prefix", "copy/", destination.endpoint) as process:
+            wait_until_mirrored(there, expected)
+            here.txn().then(here.op.put("app/000", "new"), here.op.delete("app/001"), here.op.put("x", "y")).commit()
+            del expected[b"copy/001"]
+            wait_until_mirrored(there, expected | {b"copy/000": b"new"})
+            here.delete(prefix="app/")  # More keys than one transaction may have.
+            wait_until_mirrored(there, {})
+            process.send_signal(signal.SIGINT)
+            out, err = process.communicate(timeout=WAIT_S)
+        assert (process.returncode, out, err) == (130, b"", b"")
+
+
+def test_make_mirror_from_a_revision_on_copies_only_later_changes(etcd_pair: tuple[Etcd, Etcd]) -> None:
+    source, destination = etcd_pair
+    with library.connect(source.endpoint) as here, library.connect(destination.endpoint) as there:
+        here.put("old", "v")
+        revision = here.put("new", "v").revision
+        here.txn().then(*(here.op.put(f"many/{number}", "v") for number in range(5))).commit()
+        with mirroring(source, "--rev", str(revision), "--max-txn-ops", "2", destination.endpoint):
+            wait_until_mirrored(there, {b"new": b"v"} | {b"many/%d" % number: b"v" for number in range(5)})
+
+
+def test_make_mirror_can_add_a_prefix(etcd_pair: tuple[Etcd, Etcd]) -> None:
+    source, destination = etcd_pair
+    with library.connect(source.endpoint) as here, library.connect(destination.endpoint) as there:
+        here.put("k", "v")
+        with mirroring(source, destination.endpoint):
+            wait_until_mirrored(there, {b"k": b"v"})
+        with mirroring(source, "--dest-prefix", "copy/", destination.endpoint):
+            wait_until_mirrored(there, {b"k": b"v", b"copy/k": b"v"})
+        with mirroring(source, "--prefix", "k", "--no-dest-prefix", destination.endpoint) as process:
+            _, err = process.communicate(timeout=WAIT_S)  # Its name is no longer listed.
+        assert b"key is not provided" in err
+        assert process.returncode == 1
+
+
+def test_make_mirror_ends_when_its_output_is_closed(etcd_pair: tuple[Etcd, Etcd]) -> None:
+    source, destination = etcd_pair
+    impatient = "from raftkv.cli import main, mirror; mirror.REPORT_S = 0.01; main()"
+    read_end, write_end = os.pipe()
+    os.close(read_end)
+
+    done = subprocess.run(
+        [sys.executable, "-c", impatient, "--endpoints", source.endpoint, "make-mirror", destination.endpoint],
+        stdout=write_end,
+        stderr=subprocess.PIPE,
+        timeout=WAIT_S,
+    )
+
+    os.close(write_end)
+    assert (done.returncode, done.stderr) == (141, b"")
+
+
+def test_make_mirror_asks_for_both_passwords(dead_endpoint: str) -> None:
+    ours, theirs = pty.openpty()
+    words = ["--endpoints", dead_endpoint, "--user", "root", "make-mirror", "--dest-user", "bob", dead_endpoint]
+    command = [sys.executable, "-m", "raftkv", *words]
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True) as process:
+        for question in (b"Password: ", b"Password for --dest-user bob: "):
+            asked = b""
+            while not asked.endswith(question):
+                asked += os.read(ours, 1)
+            os.write(ours, b"secret\n")
+        process.kill()
+    os.close(theirs)
+    os.close(ours)
+
+
+def test_make_mirror_reports_the_same_errors_as_etcdctl(etcd: Etcd, raftkv: Command) -> None:
+    for words in (["make-mirror"], ["make-mirror", "a", "b"]):
+        theirs = etcdctl("--endpoints", etcd.endpoint, *words)
+        ours = raftkv("--endpoints", etcd.endpoint, *words)
+        assert ours == theirs, words
+    both = ["make-mirror", "--dest-prefix", "a", "--no-dest-prefix", etcd.endpoint]
+    assert raftkv("--endpoints", etcd.endpoint, *both) == etcdctl("--endpoints", etcd.endpoint, *both)

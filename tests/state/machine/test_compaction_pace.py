@@ -1,0 +1,146 @@
+"""The pace of compaction: requests wait only briefly, and more is removed than added."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.compaction_pace import OWED_SLICES_MAX, RECORDS_PER_RECORD
+from raftkv.state.mvcc import store
+from tests.state.machine.support import batch, compact, delete, open_machine, put
+
+SLICE = 20
+KEYS = 50
+
+
+def write(machine: StateMachine, count: int) -> None:
+    """A job that writes this many records, after the slices of compaction that are due before it."""
+    machine.compact_before_job()
+    commands = [put(b"k%d" % (number % KEYS)) for number in range(count)]
+    machine.apply([batch(machine.applied_index + 1, *commands)])
+
+
+def compact_now(machine: StateMachine) -> None:
+    machine.compact_before_job()
+    machine.apply([batch(machine.applied_index + 1, compact(machine.revision))])
+
+
+def not_removed(machine: StateMachine) -> int:
+    """Revisions that the compaction has not reached; each write here has its own revision."""
+    return machine.revision - max(machine.removed_revision, 1)
+
+
+@pytest.mark.parametrize("size", [1, 10, 500], ids=lambda size: f"jobs of {size}")
+def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int) -> None:
+    """Jobs always arrive before the thread is idle, and each compaction ends before a limited amount was written."""
+    machine = open_machine(tmp_path, compact_records=SLICE, map_bytes=1 << 26)
+    slack = OWED_SLICES_MAX * SLICE + 2 * size  # The job before the slices, and the one after them.
+    for _ in range(3):
+        while not_removed(machine) < 2_000:
+            write(machine, size)
+        compact_now(machine)
+        compacted, history = machine.revision, not_removed(machine)
+
+        while machine.removed_revision < machine.compact_revision:
+            assert not_removed(machine) <= history + slack
+            write(machine, size)
+
+        written = machine.revision - compacted
+        assert written <= history / RECORDS_PER_RECORD + slack
+    machine.close()
+
+
+def test_a_request_waits_for_at_most_one_slice_of_a_compaction(tmp_path: Path) -> None:
+    """This holds as long as jobs write less than one slice removes."""
+    machine = open_machine(tmp_path, compact_records=SLICE)
+    write(machine, 1_000)
+    compact_now(machine)
+    while machine.removed_revision < machine.compact_revision:
+        before = machine.removed_revision
+        write(machine, 10)
+        assert machine.removed_revision - max(before, 0) <= SLICE
+    machine.close()
+
+
+def test_writes_before_a_compaction_do_not_speed_it_up(tmp_path: Path) -> None:
+    """Otherwise clients would have to wait for most of the compaction at once."""
+    machine = open_machine(tmp_path, compact_records=SLICE)
+    for _ in range(10):
+        write(machine, 500)
+    compact_now(machine)
+
+    machine.compact_before_job()
+
+    assert machine.removed_revision <= SLICE + 1
+    assert machine.compact_due()
+    machine.close()
+
+
+def test_a_compaction_finishes_under_a_load_of_reads(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path, compact_records=SLICE)
+    write(machine, 1_000)
+    compact_now(machine)
+
+    reads = 0
+    while machine.compact_before_job():
+        reads += 1
+
+    assert machine.removed_revision == machine.compact_revision
+    assert reads <= 1_000
+    machine.close()
+
+
+def test_removed_revisions_count_separately_towards_the_next_commit(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000, small_index_pages=0)
+    write(machine, 999)
+    compact_now(machine)
+    machine.commit()
+    while machine.compact_some():
+        assert not machine.commit_due()
+    write(machine, 998)
+    assert not machine.commit_due()
+
+    compact_now(machine)
+    while machine.compact_some():
+        pass
+
+    assert machine.commit_due()
+    machine.close()
+
+
+def test_a_request_after_a_large_deletion_waits_for_one_slice_of_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(store, "DEFERRED_KEYS_MIN", 100)
+    monkeypatch.setattr("raftkv.state.machine.state_machine.DELETIONS_AT_A_TIME", 10)
+    machine = open_machine(tmp_path, commit_interval_s=0.0)
+    machine.apply([batch(1, *(put(b"k%03d" % number) for number in range(200)))])
+    machine.compact_before_job()
+    machine.commit()
+
+    machine.apply([batch(2, delete(b"k", b"l"))])
+    slices = 0
+    while not machine.commit_due():
+        machine.compact_before_job()
+        slices += 1
+    machine.commit()
+
+    assert slices == 20
+    assert machine.revision == 202
+    machine.close()
+
+
+def test_operations_cause_a_commit_of_a_small_index_while_revisions_are_removed(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000)
+    write(machine, 100)
+    compact_now(machine)
+    machine.commit()
+    while machine.compact_some():
+        assert not machine.commit_due()
+
+    write(machine, 1_000)
+
+    assert machine.commit_due()
+    machine.close()
