@@ -26,7 +26,7 @@ from google.protobuf.message import Message
 
 from raftkv.errors import ConfigError, RequestError
 from raftkv.pb import auth_pb2, paths, rpc_pb2, store_pb2
-from raftkv.server.services.context import Context
+from raftkv.server.calls.context import Context
 
 log = logging.getLogger("raftkv.server")
 

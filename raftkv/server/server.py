@@ -39,6 +39,8 @@ from raftkv.node.watchdogs import DiskSpace, HealthMonitor
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.raft.types import NodeId
+from raftkv.server.auth.authentication import gate_of
+from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.compaction import AutoCompaction, compaction_plans
 from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.background.memory import LongCollections, keep_giving_back
@@ -48,10 +50,10 @@ from raftkv.server.background.space import SpaceAlarm
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.tokens import tell_of_tokens
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
+from raftkv.server.calls.dispatch import Services
+from raftkv.server.calls.limits import Limits
+from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, links, log_files, to_peers
-from raftkv.server.earlier_cluster import former_members_s
-from raftkv.server.force_new_cluster import force_new_cluster
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
     connected_peers,
@@ -62,34 +64,32 @@ from raftkv.server.membership import (
     reports_to,
     roster_of,
 )
-from raftkv.server.only_voter import STARTING, confirm_only_voter, must_wait
-from raftkv.server.reachable import with_current_host
-from raftkv.server.rebuilding import leave_when_outvoted, regain_vote
+from raftkv.server.queues.key_queues import KeyQueues
 from raftkv.server.services.auth import AuthService
-from raftkv.server.services.authentication import gate_of
 from raftkv.server.services.batch_stream import BatchStreams
+from raftkv.server.services.batches import StoreService
 from raftkv.server.services.cluster import ClusterService
-from raftkv.server.services.dispatch import Services
 from raftkv.server.services.drill import DrillService
 from raftkv.server.services.election import ElectionService
 from raftkv.server.services.flight import FlightService
 from raftkv.server.services.health import METHODS as HEALTH_METHODS
 from raftkv.server.services.health import HealthService
-from raftkv.server.services.key_queues import KeyQueues
 from raftkv.server.services.kv import KvService
 from raftkv.server.services.lease import LeaseService
-from raftkv.server.services.limits import Limits
 from raftkv.server.services.lock import LockService
-from raftkv.server.services.long_reads import LongReadLimit
 from raftkv.server.services.maintenance import MaintenanceService
-from raftkv.server.services.password_work import PasswordWork
 from raftkv.server.services.range_stream import RangeStreamService
 from raftkv.server.services.report import ReportService
 from raftkv.server.services.settings import SettingsService
-from raftkv.server.services.store import StoreService
 from raftkv.server.services.tie_breaker import TieBreakerService
 from raftkv.server.services.watch import WatchService
 from raftkv.server.sources import MakeAnswers, Sources
+from raftkv.server.startup.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
+from raftkv.server.startup.earlier_cluster import former_members_s
+from raftkv.server.startup.force_new_cluster import force_new_cluster
+from raftkv.server.startup.only_voter import STARTING, confirm_only_voter, must_wait
+from raftkv.server.startup.reachable import with_current_host
+from raftkv.server.startup.rebuilding import leave_when_outvoted, regain_vote
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.machine import Bootstrap, StateMachine

@@ -14,7 +14,7 @@ from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.node import Node
 from raftkv.node.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
-from raftkv.server.services.dispatch import Services
+from raftkv.server.calls.dispatch import Services
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter

@@ -6,7 +6,7 @@ import pytest
 
 import raftkv
 from tests.server.process import wait_until
-from tests.server.test_data_dir import contents
+from tests.server.startup.test_data_dir import contents
 
 pytestmark = pytest.mark.long
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftkv.server.services.authentication import Gate
-from raftkv.server.services.context import Context
+from raftkv.server.auth.authentication import Gate
+from raftkv.server.calls.context import Context
 from raftkv.state.auth import NOBODY, UserTable
 from raftkv.state.auth.tokens import Tokens
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import tracemalloc
 from types import SimpleNamespace
 
-from raftkv.server.services.access import Access
-from raftkv.server.services.authentication import Gate
+from raftkv.server.auth.access import Access
+from raftkv.server.auth.authentication import Gate
 from raftkv.state.auth import UserTable
 from raftkv.state.auth.tokens import Tokens
 

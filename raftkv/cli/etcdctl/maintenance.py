@@ -79,7 +79,7 @@ def defrag(ctx: click.Context, arguments: tuple[str, ...], data_dir: str) -> Non
     """
     del arguments  # Extra arguments are ignored, as in etcdctl.
     if data_dir:
-        from raftkv.server.restoring import defragment_data_dir
+        from raftkv.server.startup.restoring import defragment_data_dir
 
         defragment_data_dir(Path(data_dir))
         return

@@ -123,7 +123,7 @@ def _download(path: Path, settings: Settings) -> str:
 def _save_stopped(path: Path, data_dir: Path) -> None:
     """Save a snapshot from the files of a stopped server."""
     from raftkv.client.snapshot_file import written_whole
-    from raftkv.server.restoring import snapshot_of_member
+    from raftkv.server.startup.restoring import snapshot_of_member
 
     with written_whole(path) as file, snapshot_of_member(data_dir, path.parent) as pieces:
         file.writelines(pieces)
@@ -228,7 +228,7 @@ def restore(
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete copy.
 
     from raftkv.config import DEFAULT_PEER_URL, DEFAULT_TOKEN, ServerConfig, parse_initial_cluster, parse_urls
-    from raftkv.server.restoring import restore as make_data_dir
+    from raftkv.server.startup.restoring import restore as make_data_dir
 
     peer_urls = parse_urls(initial_advertise_peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
     config = ServerConfig(

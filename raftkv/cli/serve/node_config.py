@@ -22,9 +22,9 @@ from raftkv.config import (
 from raftkv.errors import ConfigError, DataLostError
 from raftkv.net.addresses import check_no_login, parse_initial_cluster, parse_urls, without_ipv4_brackets
 from raftkv.net.tls_config import PEER_TLS_FIELDS, TlsConfig
-from raftkv.server.bootstrap import stored_identity
-from raftkv.server.reachable import are_same_places, find_reachable_host, own_addresses
-from raftkv.server.restoring import refuse_start_beside_etcd, refuse_unfinished_restore
+from raftkv.server.startup.bootstrap import stored_identity
+from raftkv.server.startup.reachable import are_same_places, find_reachable_host, own_addresses
+from raftkv.server.startup.restoring import refuse_start_beside_etcd, refuse_unfinished_restore
 
 log = logging.getLogger("raftkv")
 

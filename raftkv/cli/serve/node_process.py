@@ -21,11 +21,11 @@ from raftkv.cli.serve.systemd import Systemd
 from raftkv.config import ServerConfig
 from raftkv.server import Answers, Server, Sources
 from raftkv.server.background.memory import give_large_blocks_back
-from raftkv.server.earlier_cluster import wait_for_earlier_cluster
 from raftkv.server.gateway import Probes, client_answer, metrics_answer
 from raftkv.server.metrics import Metrics
 from raftkv.server.page import with_page
-from raftkv.server.rebuilding import REPAIRABLE, rebuilt
+from raftkv.server.startup.earlier_cluster import wait_for_earlier_cluster
+from raftkv.server.startup.rebuilding import REPAIRABLE, rebuilt
 from raftkv.version import ETCD_API_VERSION, __version__
 
 log = logging.getLogger("raftkv")

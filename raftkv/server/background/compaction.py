@@ -31,8 +31,8 @@ from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.server.background.space import CLEAR_AT
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import submit_command
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import submit_command
 from raftkv.state.auth import THE_NODE
 
 log = logging.getLogger("raftkv.server")

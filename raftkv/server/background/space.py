@@ -1,7 +1,7 @@
 """Raises the alarm NOSPACE when this node's database exceeds its quota, and clears the alarm when the database is well
 below the quota again.
 
-A node whose database exceeds the quota refuses new data from its own clients at once (`services/limits.py`). The
+A node whose database exceeds the quota refuses new data from its own clients at once (`calls/limits.py`). The
 NOSPACE alarm makes all other nodes refuse new data, too, because every node stores every write. In etcd, the alarm
 stays active until an operator disarms it. In raftkv, the alarm ends by itself after deletes and a compaction have freed
 enough space. An operator can also disarm the NOSPACE alarm, but the alarm returns if the database still exceeds the
@@ -25,8 +25,8 @@ from raftkv.node.voter_watch import VoterWatch
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import submit_command
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import submit_command
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import Alarms
 

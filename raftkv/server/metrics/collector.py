@@ -20,11 +20,11 @@ from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from raftkv.pb.services import Method
 from raftkv.raft import RoleName
 from raftkv.server import Sources
+from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.ranges import RangeReading
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.metrics.names import CODE_NAMES, HELP, OUR_HELP
-from raftkv.server.metrics.ours import OwnCollector
-from raftkv.server.services.long_reads import LongReadLimit
-from raftkv.server.services.ranges import RangeReading
+from raftkv.server.metrics.raftkv_metrics import OwnCollector
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
 from raftkv.version import ETCD_API_VERSION

@@ -10,7 +10,7 @@ from typing import Any, Final
 from raftkv.pb import drill_pb2, paths
 from raftkv.pb.drill_pb2 import Fault
 from raftkv.server import Sources
-from raftkv.server.page.asking import Members, NoAnswer
+from raftkv.server.page.member_calls import Members, NoAnswer
 
 FAULTS: Final[dict[str, tuple[Any, float, str]]] = {
     "crash": (Fault.CRASH, 1.0, "{} is killed"),

@@ -23,7 +23,7 @@ from raftkv.errors import RequestError
 from raftkv.pb import flight_pb2, paths, report_pb2
 from raftkv.raft.types import NodeId
 from raftkv.server import Sources
-from raftkv.server.page.asking import Members, NoAnswer
+from raftkv.server.page.member_calls import Members, NoAnswer
 from raftkv.version import __version__
 
 FRESH_S: Final = 0.9

@@ -26,12 +26,12 @@ from raftkv.errors import (
 from raftkv.node import Node
 from raftkv.pb import auth_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
+from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.logins_without_quorum import new_token
+from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.services.authentication import Gate
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, header, submit_command
-from raftkv.server.services.logins_without_quorum import new_token
-from raftkv.server.services.password_work import PasswordWork
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, header, submit_command
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.changes import changed
 from raftkv.state.auth.judging import require_root

@@ -31,10 +31,10 @@ from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import parsed
 from raftkv.pb import store_pb2
 from raftkv.pb.varint import varint
-from raftkv.server.services import dispatch
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import time_budget_s
-from raftkv.server.services.open_streams import OpenStreams
+from raftkv.server.calls import dispatch
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import time_budget_s
+from raftkv.server.calls.open_streams import OpenStreams
 from raftkv.state.mvcc.responses import LARGE_BYTES
 
 UNDER_WAY_MAX: Final = 32

@@ -13,9 +13,9 @@ from raftkv.net.addresses import has_wildcard, host_of
 from raftkv.node import Node
 from raftkv.node.members import Members
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.server.services.call_groups import GroupHandler, same_answer
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, header, submit_command
+from raftkv.server.calls.call_groups import GroupHandler, same_answer
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, header, submit_command
 from raftkv.state.machine import MemberTable
 
 

@@ -15,9 +15,9 @@ from raftkv.errors import FailedPrecondition, InvalidArgument
 from raftkv.node import Node
 from raftkv.pb import paths
 from raftkv.pb.drill_pb2 import BreakRequest, BreakResponse, Fault, HealRequest, HealResponse
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve
 from raftkv.server.drill_faults import DrillFaults
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve
 from raftkv.storage.set_aside import set_aside
 
 log = logging.getLogger("raftkv.server")

@@ -11,9 +11,9 @@ from typing import Any
 
 from raftkv.errors import RequestError
 from raftkv.pb import election_pb2, key_queue_requests, paths, rpc_pb2
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, ServeMany
-from raftkv.server.services.key_queues import KeyQueues, as_unknown, unknown
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, ServeMany
+from raftkv.server.queues.key_queues import KeyQueues, as_unknown, unknown
 
 NO_LEADER_KEY = '"leader" field must be provided'
 NOT_LEADER = "election: not leader"

@@ -15,8 +15,8 @@ from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from raftkv.errors import NotFound
 from raftkv.node import Node
 from raftkv.pb.services import methods_of
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, ServeMany
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, ServeMany
 
 METHODS: Final = methods_of(health_pb2.DESCRIPTOR.services_by_name["Health"])
 CHECK_PATH: Final = "/grpc.health.v1.Health/Check"

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from raftkv.errors import RequestError
 from raftkv.pb import lock_pb2, paths, rpc_pb2
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve
-from raftkv.server.services.key_queues import KeyQueues, as_unknown
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.queues.key_queues import KeyQueues, as_unknown
 from raftkv.server.services.kv import KvService
 
 

@@ -20,9 +20,9 @@ from raftkv.node import Node
 from raftkv.node.transfer import hand_over, move_leader
 from raftkv.node.watchdogs import free_bytes
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.server.services.call_groups import GroupHandler, same_answer
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, ServeMany, header, submit_command
+from raftkv.server.calls.call_groups import GroupHandler, same_answer
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, ServeMany, header, submit_command
 from raftkv.server.services.snapshots import SnapshotStreams, no_room
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.alarms import listed

@@ -18,13 +18,13 @@ from raftkv.node.voter_watch import VoterWatch
 from raftkv.pb import paths, report_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, header
 from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.history_share import HistoryShare
 from raftkv.server.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, header
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
 from raftkv.storage.set_aside import list_set_aside

@@ -10,8 +10,8 @@ from raftkv.node import Node
 from raftkv.pb import paths, store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsRequest, SettingsResponse
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, header, submit_command
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, header, submit_command
 from raftkv.version import SELF_REPAIR
 
 TOO_OLD: Final = (

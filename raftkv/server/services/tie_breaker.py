@@ -20,9 +20,9 @@ from raftkv.pb.settings_pb2 import TieBreakerRequest, TieBreakerResponse
 from raftkv.raft.types import NodeId
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, header
 from raftkv.server.membership import connected_peers
-from raftkv.server.services.context import Context
-from raftkv.server.services.dispatch import Serve, header
 from raftkv.server.services.settings import UNDECIDED
 from raftkv.transport import PeerTransport
 from raftkv.transport.peer_calls import call_peer

@@ -18,7 +18,7 @@ authentication is on.
     users      the table of users and roles                       passwords  password hashes
     judging    the permissions that each kind of command needs
 
-Permissions depend only on replicated state, so they are the same on every member. `raftkv.server.services.access`
+Permissions depend only on replicated state, so they are the same on every member. `raftkv.server.auth.access`
 defines the permissions that API methods need.
 """
 

@@ -1,4 +1,4 @@
-"""Reads saved snapshots, and turns a snapshot into the state of a new cluster. `raftkv.server.restoring` creates the
+"""Reads saved snapshots, and turns a snapshot into the state of a new cluster. `raftkv.server.startup.restoring` creates the
 data directory that contains this state.
 """
 

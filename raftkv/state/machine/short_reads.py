@@ -1,4 +1,4 @@
-"""Answers many short requests in one step. `raftkv.server.services.long_reads` schedules long reads."""
+"""Answers many short requests in one step. `raftkv.server.calls.long_reads` schedules long reads."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ form a separate group, which reads the deletions from the history (`bulk_deletio
 Each call of `Hub.step` does a limited amount of work, whatever the clients do. The memory for the events of one
 revision is limited, too, to about twice the maximum size of all response queues (outboxes) together.
 
-Source: etcd. The test tests/server/test_watch.py compares raftkv's watch responses with those of etcd. The groups of
+Source: etcd. The test tests/server/services/test_watch.py compares raftkv's watch responses with those of etcd. The groups of
 live watchers and the cohorts are modelled on etcd's synced and unsynced groups.
 
 Limits: if many watchers get the same events, a response is still encoded for each watcher. A watcher that is far behind

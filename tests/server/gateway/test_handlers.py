@@ -15,9 +15,9 @@ from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.pb import election_pb2, lock_pb2, rpc_pb2
 from raftkv.pb.services import methods
+from raftkv.server.calls.dispatch import Services
 from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
-from raftkv.server.services.dispatch import Services
 from tests.server.gates import nobody_signs_in
 from tests.support import free_port
 

@@ -9,7 +9,7 @@ import pytest
 from raftkv.diagnosis.drill_result import KEY, DrillResult
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server.metrics.names import OUR_HELP
-from raftkv.server.metrics.ours import failures_tolerated
+from raftkv.server.metrics.raftkv_metrics import failures_tolerated
 from tests.raft.cluster import cluster as cores
 from tests.server.gateway.http import Http, b64
 from tests.server.metrics.test_metrics import samples_of, value

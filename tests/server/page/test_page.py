@@ -14,7 +14,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.storage.flight_file import read_lines
 from tests.server.page.browser import Browser
 from tests.server.process import wait_until
-from tests.server.test_flight import events
+from tests.server.services.test_flight import events
 
 HOSTILE = {
     b"<img src=x onerror=\"document.title='owned'\">": b"<script>document.title='owned'</script>",

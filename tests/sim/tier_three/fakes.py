@@ -19,9 +19,10 @@ from raftkv.net.listeners import listener
 from raftkv.node import ApplyQueue
 from raftkv.node.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
-from raftkv.server import Answers, earlier_cluster, force_new_cluster, rebuilding, server
+from raftkv.server import Answers, server
 from raftkv.server.background import tie_breaker
 from raftkv.server.services import report
+from raftkv.server.startup import earlier_cluster, force_new_cluster, rebuilding
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from tests.sim.swarm import MS

@@ -16,7 +16,7 @@ from raftkv.config import ServerConfig
 from raftkv.errors import DataLostError, RaftkvError
 from raftkv.node import Node
 from raftkv.server import Server
-from raftkv.server.bootstrap import stored_identity
+from raftkv.server.startup.bootstrap import stored_identity
 from tests.sim.tier_three.network import HostProcess, Network
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from raftkv.errors import PERMISSION_DENIED, UNKNOWN_LOGIN, USER_NAME_EMPTY
 from raftkv.pb import auth_pb2, drill_pb2, election_pb2, flight_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
-from raftkv.server.services.access import ACCESS, PREDEFINED_ROLES, Access
+from raftkv.server.auth.access import ACCESS, PREDEFINED_ROLES, Access
 from raftkv.server.services.health import METHODS as HEALTH_METHODS
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in

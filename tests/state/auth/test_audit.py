@@ -15,10 +15,10 @@ from raftkv.errors import ConfigError
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server import audit
 from raftkv.server.audit import AuditLog
-from raftkv.server.services.context import Context
-from raftkv.server.services.limits import Limits
-from raftkv.server.services.long_reads import LongReadLimit
-from raftkv.server.services.store import StoreService
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.limits import Limits
+from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import NOBODY, Caller
 from tests.server.process import Servers, wait_until
 from tests.server.watching import watching

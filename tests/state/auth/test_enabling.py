@@ -12,8 +12,8 @@ import pytest
 
 from raftkv.errors import NO_LEADER, Unavailable
 from raftkv.pb import auth_pb2
-from raftkv.server.services.access import Access
-from raftkv.server.services.authentication import Gate
+from raftkv.server.auth.access import Access
+from raftkv.server.auth.authentication import Gate
 from raftkv.state.auth import NOBODY, Caller, UserTable
 from raftkv.state.auth.caller import STRANGER
 from raftkv.state.auth.tokens import Tokens

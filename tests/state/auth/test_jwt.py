@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from raftkv.errors import ConfigError, RequestError
-from raftkv.server.services.jwt import METHODS, tokens_of
+from raftkv.server.auth.jwt import METHODS, tokens_of
 from raftkv.state.auth import Caller
 from tests.server.grpc_api import Failed
 from tests.server.process import Servers
@@ -81,7 +81,7 @@ def test_a_jwt_expires(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     token = tokens.sign("bob", 1)
 
     now = time.time()
-    monkeypatch.setattr("raftkv.server.services.jwt.time.time", lambda: now + 3601)
+    monkeypatch.setattr("raftkv.server.auth.jwt.time.time", lambda: now + 3601)
 
     assert tokens.read(token) is None
 

@@ -14,10 +14,10 @@ import raftkv
 from raftkv.cli.main import run
 from raftkv.errors import NO_LEADER, UNKNOWN_LOGIN, USER_NOT_FOUND, Unavailable
 from raftkv.lab.cluster import LocalCluster
-from raftkv.server.services import logins_without_quorum
-from raftkv.server.services.access import Access
-from raftkv.server.services.authentication import Gate
-from raftkv.server.services.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens
+from raftkv.server.auth import logins_without_quorum
+from raftkv.server.auth.access import Access
+from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens
 from raftkv.state.auth import Caller
 from raftkv.state.auth.tokens import Tokens, digest_of
 from tests.server.gateway.http import Http

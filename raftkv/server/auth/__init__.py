@@ -1,0 +1,1 @@
+"""Identifies callers (`authentication.py`), and checks that they may call a method (`access.py`)."""

@@ -1,0 +1,272 @@
+"""Identifies callers, and checks whether they may call a method (`access.py`).
+
+    header `token` (gRPC), `authorization` (HTTP)  ─► token ─► its digest ─► the user who logged in with it   ┐
+    or, without one, the certificate of the connection, if clients must have one  ─► its common name          ├─► `Caller`
+
+Before a caller is refused, a quorum confirms that this member has all changes of users. Without a quorum, a member
+checks logins with its own copy of the users (`logins_without_quorum`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from raftkv.config import AUTH_TOKEN_TTL_S, ServerConfig
+from raftkv.errors import UNKNOWN_LOGIN, Outcome, RequestError, Unauthenticated, Unavailable
+from raftkv.net.grpc_messages import Metadata
+from raftkv.net.listeners.call import Call
+from raftkv.net.listeners.rpc import PendingCall
+from raftkv.node import Node
+from raftkv.server.audit import AuditLog
+from raftkv.server.auth.access import PREDEFINED_ROLES, Access
+from raftkv.server.auth.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens, UserFreshness
+from raftkv.state.auth import NOBODY, Caller, UserTable
+from raftkv.state.auth.caller import ALWAYS_VALID, STRANGER
+from raftkv.state.auth.judging import require_root
+from raftkv.state.auth.tokens import Tokens, digest_of
+from raftkv.state.machine import StateMachine
+
+if TYPE_CHECKING:
+    from raftkv.net.listeners.exchange import Identity
+    from raftkv.server.auth.jwt import JsonWebTokens
+
+_BEARER: Final = "Bearer "
+DIGESTS_KEPT_MAX: Final = 10_000
+AUDIT_CLOSE_S: Final = 0.5
+"""Time for a stopping node to write the last lines of the audit log."""
+CONFIRM_INTERVAL_S: Final = 60.0
+USERS_OUTDATED: Final = (
+    f"raftkv: this member has not reached a quorum for {UNCONFIRMED_S_MAX / 3600:.0f} hours, and no longer accepts logins; "
+    "restart it to continue"
+)
+
+
+class Gate:
+    """Authenticates the clients of one member.
+
+    Args:
+        users: returns the users and roles that this member has applied.
+        tokens: returns the replicated tokens that this member has applied.
+        token_ttl_s: how long a token is valid after its last use, in seconds.
+        takes_certificates: whether clients can log in with a certificate, whose common name is the user.
+        jwt: creates and verifies signed tokens; None if tokens are not signed.
+        audit: the audit log; None if calls are not recorded.
+        clock: returns the time in seconds, and is never set back.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        *,
+        users: Callable[[], UserTable],
+        tokens: Callable[[], Tokens],
+        token_ttl_s: float = AUTH_TOKEN_TTL_S,
+        takes_certificates: bool = False,
+        jwt: JsonWebTokens | None = None,
+        audit: AuditLog | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.audit = audit
+        self._node = node
+        self._users = users
+        self._tokens = tokens
+        self._takes_certificates = takes_certificates
+        self.jwt = jwt
+        self._read: dict[str, tuple[Caller, float]] = {}
+        """Signed tokens that were already verified, each with its user and its expiry time."""
+        self._digests: dict[str, bytes] = {}
+        """Digests of valid tokens. Tokens of unknown callers are not cached, because anybody can send many long tokens.
+        """
+        self._used: dict[bytes, None] = {}
+        self._unneeded: set[bytes] = set()
+        """Digests of tokens that clients sent while authentication was off, as a quorum has confirmed. Such a token never
+        becomes valid again.
+        """
+        self._freshness = UserFreshness(node, clock=clock)
+        self._local_tokens = LocalTokens(token_ttl_s, clock=clock)
+
+    def find(self, call: Call | PendingCall, access: Access) -> Caller | None:
+        """Return the `Caller` who has sent `call`. Return None if this node does not know the caller's login, or if the
+        caller may not call methods that require `access`.
+
+        If authentication is off, everybody may make every call. However, authentication might have been enabled a
+        moment ago, and this node has not applied it yet. The caller is therefore the user in the client's certificate,
+        if there is one, and a new login token must be confirmed by a quorum.
+        """
+        if not self._users().is_on:
+            if not (call.metadata and (token := token_in(call.metadata))):
+                return self._by_certificate(call.identity) if self._takes_certificates else NOBODY
+            return NOBODY if access is Access.ANYBODY or digest_of(token) in self._unneeded else None
+        try:
+            return self._admitted(call, access)
+        except RequestError:
+            return None
+
+    async def admit(self, call: Call, access: Access, *, hold_s: float) -> Caller:
+        """Return the user who has sent `call`, if this user may call methods with this access.
+
+        Before a caller is refused, this node waits until a quorum has confirmed that the node has the latest users and
+        tokens. The time limit for the confirmation by a quorum is half of `hold_s`, so that time remains for the call
+        itself.
+
+        Raises:
+            InvalidArgument: the caller has not logged in.
+            Unauthenticated: the token is unknown or no longer valid.
+            PermissionDenied: the caller's roles do not allow the method.
+            Unavailable: this member has been without a quorum for too long.
+        """
+        caller = self.find(call, access)
+        if caller is None:
+            is_confirmed = await self._freshness.confirm(timeout_s=hold_s / 2)
+            if not self._users().is_on:
+                if is_confirmed:
+                    self._note_unneeded(token_in(call.metadata))
+                elif access is Access.BY_WATCH:
+                    return STRANGER  # Authentication might be on already. The stream then looks up the token again.
+            try:
+                caller = self._admitted(call, access)
+            except RequestError as error:
+                if access is not Access.BY_WATCH:
+                    raise
+                caller = STRANGER if isinstance(error, Unauthenticated) else NOBODY
+        return caller
+
+    async def newest_users(self, *, hold_s: float) -> tuple[UserTable, bool]:
+        """Return the table of users for checking a new login, and whether a quorum has confirmed that this table is
+        current.
+
+        Raises:
+            Unavailable: this member has been without a quorum for too long.
+        """
+        is_confirmed = await self._freshness.confirm(timeout_s=hold_s / 2)
+        self.check_freshness()
+        return self._users(), is_confirmed
+
+    def check_freshness(self) -> None:
+        """Raise Unavailable if authentication is on and no quorum has confirmed this member's users for too long."""
+        if self._freshness.is_outdated and self._users().is_on:
+            raise Unavailable(USERS_OUTDATED, outcome=Outcome.NOT_APPLIED)
+
+    def issue_local_token(self, caller: Caller) -> str:
+        """Return a login token that is valid at this member only. Without a quorum, a token cannot be recorded in the
+        log.
+        """
+        return self._local_tokens.issue(caller)
+
+    async def keep_users_fresh(self) -> None:
+        """Regularly confirm with a quorum that this member's list of users is current, while the member runs."""
+        while True:
+            await asyncio.sleep(CONFIRM_INTERVAL_S)
+            await self._freshness.confirm(timeout_s=CONFIRM_INTERVAL_S)
+
+    def who(self, call: Call) -> Caller:
+        """Return the caller according to the current users, even if the caller lacks the permission for the call."""
+        try:
+            return self._caller_of(call.metadata, call.identity)
+        except RequestError:
+            return NOBODY
+
+    def close(self) -> None:
+        if self.audit is not None:
+            self.audit.close(AUDIT_CLOSE_S)
+
+    def take_used(self) -> list[bytes]:
+        """Return the digests of the tokens that clients have used since the last call of this method."""
+        used, self._used = list(self._used), {}
+        return used
+
+    def _note_unneeded(self, token: str) -> None:
+        if len(self._unneeded) >= DIGESTS_KEPT_MAX:
+            self._unneeded.clear()
+        self._unneeded.add(digest_of(token))
+
+    def _admitted(self, call: Call | PendingCall, access: Access) -> Caller:
+        users = self._users()
+        if not users.is_on or access is Access.ANYBODY:
+            return NOBODY
+        self.check_freshness()
+        caller = self._caller_of(call.metadata, call.identity)
+        rights = users.rights_of(caller)
+        role = PREDEFINED_ROLES.get(access)
+        if access is Access.ROOT or (role is not None and role not in users.users[caller.user].roles):
+            require_root(rights)
+        assert access is not Access.MEMBERS, "a method for members on the clients' port"
+        return caller
+
+    def _caller_of(self, metadata: Metadata, identity: Identity | None) -> Caller:
+        token = token_in(metadata)
+        if not token:
+            return self._by_certificate(identity)
+        if self.jwt is not None and (found := self._by_jwt(self.jwt, token)) is not None:
+            return found
+        known = self._digests.get(token)
+        digest = known or digest_of(token)
+        caller = self._tokens().find(digest)
+        if caller is not None:
+            self._used[digest] = None
+        elif (caller := self._local_tokens.find(digest)) is None:
+            raise Unauthenticated(UNKNOWN_LOGIN)
+        if known is None:
+            if len(self._digests) >= DIGESTS_KEPT_MAX:
+                self._digests.clear()
+            self._digests[token] = digest
+        return caller
+
+    def _by_certificate(self, identity: Identity | None) -> Caller:
+        if identity is None or not self._takes_certificates:
+            return NOBODY
+        return Caller(identity.common_name, ALWAYS_VALID)
+
+    def _by_jwt(self, jwt: JsonWebTokens, token: str) -> Caller | None:
+        """Return the user of a signed token. Verified tokens are cached, because checking a signature takes 50 µs."""
+        found = self._read.get(token)
+        if found is None:
+            if (found := jwt.read(token)) is None:
+                return None
+            if len(self._read) >= DIGESTS_KEPT_MAX:
+                self._read.clear()
+            self._read[token] = found
+        caller, expires = found
+        return caller if time.time() < expires else None
+
+
+def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
+    """Create the object that authenticates the clients of a node.
+
+    Raises:
+        ConfigError: the audit log cannot be written, or the keys for signed tokens are invalid.
+    """
+    return Gate(
+        node,
+        users=lambda: machine.users,
+        tokens=lambda: machine.tokens,
+        token_ttl_s=config.auth_token_ttl_s,
+        takes_certificates=config.tls.client_cert_auth,
+        jwt=_signed_tokens(config.auth_token),
+        audit=AuditLog(config.audit_log) if config.audit_log else None,
+    )
+
+
+def _signed_tokens(flag: str) -> JsonWebTokens | None:
+    """Parse the flag `--auth-token`; None if tokens are not signed."""
+    if flag.partition(",")[0] in ("", "simple"):
+        return None
+    from raftkv.server.auth.jwt import tokens_of  # The package `cryptography` takes 3 MiB of memory.
+
+    return tokens_of(flag)
+
+
+def token_in(metadata: Metadata) -> str:
+    """Return the login token in the metadata of a call; an empty string if there is none. The header `token` has
+    precedence over the header `authorization`.
+    """
+    found = ""
+    for name, value in metadata:
+        if name == "token" and isinstance(value, str):
+            return value
+        if name == "authorization" and not found and isinstance(value, str):
+            found = value.removeprefix(_BEARER)
+    return found

@@ -1,0 +1,212 @@
+"""Processes short calls of one method together if they arrive together.
+
+    call ──┐
+    call ──┼──► one read, or one submission to the log ──► a response to each call
+    call ──┘
+
+No call waits for later calls. When the event loop processes calls, it combines the calls that have arrived on all
+connections into groups. Grouping makes calls so cheap that most of their time is spent on reading and writing their
+bytes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from raftkv.errors import Code, RequestError
+from raftkv.immutable import immutable
+from raftkv.net.listeners.call import Response
+from raftkv.net.listeners.rpc import MethodCounts, PendingCall, failed_to_answer
+from raftkv.server.calls.context import Context
+from raftkv.state.auth import Caller
+
+log = logging.getLogger("raftkv.server")
+
+CALLS_MAX: Final = 256
+"""Maximum number of calls that are processed together as one group. The state machine's thread does other work between
+two groups of calls.
+"""
+BYTES_MAX: Final = 256 * 1024
+"""Maximum total size of the requests in a group, so that no log entry becomes too large."""
+GRAIN_S: Final = 0.01
+"""Calls of one user can be in the same group if their deadlines differ by less than this time."""
+
+T = TypeVar("T")
+_Key = tuple[Caller, int | None, type]
+"""Calls can be in the same group if they have the same caller, nearly the same deadline, and the same type of request.
+Reads and writes are in different groups, because reads must not wait for writes.
+"""
+
+Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
+"""Sends the next serialized responses to a group of calls, in the order of the requests, or sends one error to all that
+have no response yet.
+"""
+
+
+@immutable
+class Together(Generic[T]):
+    """Several requests of the same caller that are processed together. `hold_s` is the timeout in seconds that applies
+    to every request in the group.
+    """
+
+    requests: Sequence[T]
+    caller: Caller
+    hold_s: float
+
+
+@immutable(kw_only=True)
+class GroupHandler(Generic[T]):
+    """The functions that process several requests of one gRPC method together.
+
+    Attributes:
+        prepare: converts a request for `carry_out`. Returns None if the request must be processed alone, and raises
+            RequestError if it is invalid.
+        carry_out: processes the converted requests, and responds to them at once or later.
+        prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
+        request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
+    """
+
+    prepare: Callable[[Any], T | None]
+    carry_out: Callable[[Together[T], Respond], None]
+    prepare_plain: Callable[[bytes], T | None] = lambda _: None
+    request_bytes_max: int = sys.maxsize
+
+
+def in_tasks(
+    carry_out: Callable[[Sequence[T], Context], Awaitable[Sequence[bytes | RequestError]]],
+) -> Callable[[Together[T], Respond], None]:
+    """Convert a coroutine function that answers several requests into a function for `GroupHandler.carry_out`."""
+    tasks: set[asyncio.Task[None]] = set()
+
+    async def run(together: Together[T], respond: Respond) -> None:
+        answers: Sequence[Response | RequestError] | RequestError
+        try:
+            answers = await carry_out(together.requests, Context(together.caller, together.hold_s))
+        except RequestError as error:
+            answers = error
+        except Exception:
+            log.exception("%d calls failed", len(together.requests))
+            answers = failed_to_answer()
+        respond(answers)
+
+    def begin(together: Together[T], respond: Respond) -> None:
+        task = asyncio.get_running_loop().create_task(run(together, respond))
+        tasks.add(task)
+        task.add_done_callback(tasks.discard)
+
+    return begin
+
+
+def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Message) -> GroupHandler[bytes]:
+    """Return the handler of a gRPC method whose request has no fields. Simultaneous calls of a method without request
+    fields get the same response.
+    """
+
+    async def carry_out(requests: Sequence[bytes], context: Context) -> list[bytes | RequestError]:
+        return [(await serve(request, context)).SerializeToString()] * len(requests)
+
+    return GroupHandler(
+        prepare=lambda _: None, prepare_plain=lambda raw: None if raw else raw, carry_out=in_tasks(carry_out)
+    )
+
+
+@dataclass(slots=True)
+class _Group(Generic[T]):
+    requests: list[T]
+    calls: list[PendingCall]
+    bytes: int
+
+
+class CallGroups(Generic[T]):
+    """Groups simultaneous calls of one gRPC method, and counts them and their results.
+
+    Args:
+        hold_s: returns the timeout, in seconds, of a call with a given deadline.
+    """
+
+    def __init__(
+        self, handler: GroupHandler[T], counts: MethodCounts, *, hold_s: Callable[[float | None], float]
+    ) -> None:
+        self._carry_out = handler.carry_out
+        self._counts = counts
+        self._hold_s = hold_s
+        self._loop = asyncio.get_running_loop()
+        self._groups: dict[_Key, _Group[T]] = {}
+        self._under_way = 0
+        self._is_lone = False
+        """Whether the last group was a single call that had to wait for its result, while no other call was in progress.
+        If it is answered before the next call arrives, the next call does not wait for others either.
+        """
+
+    def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:
+        """Add a call to a group, which is processed and answered soon."""
+        if self._is_lone and not self._under_way and not self._groups:
+            self._serve(_Group([request], [call], size), caller)
+            return
+        deadline = call.deadline
+        key = (caller, None if deadline is None else int(deadline / GRAIN_S), type(request))
+        group = self._groups.get(key)
+        if group is None or len(group.calls) >= CALLS_MAX or group.bytes + size > BYTES_MAX:
+            group = self._groups[key] = _Group([request], [call], size)
+            self._loop.call_soon(self._serve_waiting, group, key)
+            return
+        group.requests.append(request)
+        group.calls.append(call)
+        group.bytes += size
+
+    def refuse(self, call: PendingCall, error: RequestError) -> None:
+        """Send an error to a call that joins no group."""
+        self._count_started(1)
+        self._counts.handled[error.code] += 1
+        call.fail(error)
+
+    def _count_started(self, count: int) -> None:
+        self._counts.started += count
+        self._counts.received += count
+
+    def _serve_waiting(self, group: _Group[T], key: _Key) -> None:
+        if self._groups.get(key) is group:
+            del self._groups[key]
+        self._serve(group, key[0])
+
+    def _serve(self, group: _Group[T], caller: Caller) -> None:
+        count, was_idle = len(group.calls), not self._under_way
+        self._under_way += 1
+        self._count_started(count)
+        together = Together(group.requests, caller, self._hold_s(group.calls[0].deadline))
+        self._carry_out(together, partial(self._answer, group, self._loop.time()))
+        # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
+        self._is_lone = count == 1 and was_idle and self._under_way > 0
+
+    def _answer(
+        self, group: _Group[T], began: float, answers: Sequence[Response | RequestError] | RequestError
+    ) -> None:
+        calls, handled = group.calls, self._counts.handled
+        if isinstance(answers, RequestError):
+            answers = [answers] * len(calls)
+        if len(answers) < len(calls):
+            group.calls, calls = calls[len(answers) :], calls[: len(answers)]
+        else:
+            self._under_way -= 1
+        answered_count = 0
+        for call, answer in zip(calls, answers, strict=True):
+            if isinstance(answer, RequestError):
+                call.fail(answer)
+                handled[answer.code] += 1
+            else:
+                call.answer(answer)
+                answered_count += 1
+        if len(calls) == 1:
+            calls[0].flush()
+        self._counts.durations.add(self._loop.time() - began, len(calls))
+        if answered_count:
+            handled[Code.OK] += answered_count
+            self._counts.sent += answered_count

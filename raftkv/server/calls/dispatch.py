@@ -1,0 +1,486 @@
+"""Dispatches calls to the methods of services: checks the caller, applies deadlines, serializes responses and counts
+results.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
+from functools import lru_cache, partial
+from types import MappingProxyType
+from typing import Any, TypeVar
+
+from google.protobuf.message import Message
+
+from raftkv.errors import (
+    NO_LEADER,
+    TIMED_OUT,
+    Code,
+    DeadlineExceeded,
+    Outcome,
+    PermissionDenied,
+    RequestError,
+    Unauthenticated,
+    Unavailable,
+)
+from raftkv.net.grpc_messages import Metadata
+from raftkv.net.listeners.call import Call, Response
+from raftkv.net.listeners.rpc import (
+    BatchHandler,
+    MethodCounts,
+    PendingCall,
+    Rpc,
+    ServerStreamHandler,
+    Streaming,
+    Unary,
+    parsed,
+)
+from raftkv.node import Node
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.services import Method, methods
+from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
+from raftkv.server.auth.access import ACCESS, Access
+from raftkv.server.auth.authentication import Gate
+from raftkv.server.calls.call_groups import CallGroups, GroupHandler, Respond, Together
+from raftkv.server.calls.context import Context, context_of
+from raftkv.state.auth import THE_NODE
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.plain_puts import PutResponses
+from raftkv.state.machine.short_reads import read_each
+from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
+
+T = TypeVar("T")
+
+HOLD_MARGIN_S = 0.02
+"""A request that waits ends this number of seconds before the client's deadline, so that the response arrives in time.
+"""
+
+STALLED_S = 30.0
+"""If a client reads nothing of a long response for this time, the server closes the connection."""
+
+_HEADER_TAG = b"\x0a"  # The field `header` of every response
+_REVISION_TAG = b"\x18"  # ResponseHeader.revision
+
+Serve = Callable[[Any, Context], Awaitable[Any]]
+"""Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
+ServeStream = Callable[[AsyncIterator[bytes], Call, Context], Awaitable[None]]
+"""Implements a gRPC method with streams in both directions. The function gets the serialized requests, and a call
+object to which it writes the serialized responses.
+"""
+ServeMany = Callable[[Any, Context], AsyncGenerator[Any, None]]
+"""Implements a gRPC method that sends several responses to one request. Each response is a protobuf message, or the
+serialized bytes of one. The generator of responses is closed when the client disconnects or stops reading.
+"""
+
+
+class Services:
+    """The gRPC methods of a node, and the functions that serve them.
+
+    Each method runs with the permissions of its caller, if `access.py` allows the call. The server starts only if
+    `access.py` lists every method.
+
+    Args:
+        gate: identifies callers.
+        serve: functions by path, of methods with one request and one response.
+        streams: functions by path, of methods with streams in both directions.
+        many: functions by path, of methods with many responses.
+        grouped: functions that execute several requests of a method in `serve` together.
+        patient: paths of methods that wait for other clients. Without a deadline, a method that waits for other clients
+            waits until its caller disconnects.
+        hold_s: time limit of a request without a deadline.
+        others: methods that are not in raftkv's proto files.
+
+    Attributes:
+        rpcs: all methods by path.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        serve: Mapping[str, Serve],
+        *,
+        gate: Gate,
+        streams: Mapping[str, ServeStream] = MappingProxyType({}),
+        many: Mapping[str, ServeMany] = MappingProxyType({}),
+        grouped: Mapping[str, GroupHandler[Any]] = MappingProxyType({}),
+        patient: frozenset[str] = frozenset(),
+        hold_s: float,
+        others: tuple[Method, ...] = (),
+    ) -> None:
+        self._node = node
+        self._gate = gate
+        self._audit = gate.audit
+        self._serve = serve
+        self._default_hold_s = hold_s
+        self._patient = patient
+        self.rpcs: dict[str, Rpc] = {}
+        known = [method for service in methods().values() for method in service.values()]
+        for method in (*known, *others):
+            path, counts = method.path, MethodCounts()
+            # With an audit log, calls are not grouped, because each call needs its own line in the log.
+            is_gathered = path in grouped and self._audit is None
+            gathered = self._gathered(method, grouped[path], counts) if is_gathered else None
+            if path in serve:
+                self.rpcs[path] = Rpc(
+                    method=method, counts=counts, unary=self._unary(method, counts), gathered=gathered
+                )
+            elif path in streams:
+                streaming = self._streaming(streams[path], method, counts)
+                self.rpcs[path] = Rpc(method=method, counts=counts, streaming=streaming, gathered=gathered)
+            elif path in many:
+                self.rpcs[path] = Rpc(method=method, counts=counts, many=self._many(method, many[path], counts))
+        open_to_all = set(self.rpcs) - set(ACCESS)
+        assert not open_to_all, f"nobody has said who may call {sorted(open_to_all)}: access.py"
+        missing = {*serve, *streams, *many} - set(self.rpcs)
+        assert not missing, f"no such RPC: {sorted(missing)}"
+
+    async def ask(self, path: str, request: Message, *, timeout_s: float) -> Any:
+        """Call a gRPC method from within the node, without counting the call in the metrics. `ask` cannot call methods
+        that read or write keys.
+
+        Raises:
+            RequestError: the called method has failed.
+        """
+        assert ACCESS[path] is not Access.BY_KEYS, f"{path} without anybody whose keys these are"
+        return await self._serve[path](request, Context(THE_NODE, timeout_s))
+
+    def _unary(self, method: Method, counts: MethodCounts) -> Unary:
+        serve, parse = self._serve[method.path], method.request_type.FromString
+        default_hold_s = math.inf if method.path in self._patient else self._default_hold_s
+        handled, now = counts.handled, asyncio.get_running_loop().time
+        gate, access, has_audit_log = self._gate, ACCESS[method.path], self._audit is not None
+
+        async def handle(raw: bytes, call: Call) -> Response:
+            counts.started += 1
+            counts.received += 1
+            hold_s = _hold_s(call.deadline, now, default_hold_s)
+            began = now()
+            try:
+                self._check_leader(call)
+                if has_audit_log:
+                    response = await self._noted(method, parsed(parse, raw), call, hold_s)
+                else:
+                    caller = gate.find(call, access) or await gate.admit(call, access, hold_s=hold_s)
+                    response = await serve(parsed(parse, raw), Context(caller, hold_s))
+            except BaseException as error:
+                handled[_status_of(error)] += 1
+                raise
+            finally:
+                counts.durations.add(now() - began)
+            counts.sent += 1
+            handled[Code.OK] += 1
+            return response if isinstance(response, bytes | list) else response.SerializeToString()
+
+        return handle
+
+    async def _noted(self, method: Method, request: Any, call: Call, hold_s: float) -> Any:
+        """Call a method, and write the result to the audit log."""
+        context, error = await self._admit(call, method, request, hold_s), None
+        try:
+            return await self._serve[method.path](request, context)
+        except BaseException as raised:
+            error = raised
+            raise
+        finally:
+            self._note(method, request, error, context)
+            # The error refers to this stack frame, so the variable `error` would keep the error in memory.
+            error = None
+
+    async def _admit(self, call: Call, method: Method, request: Message | None, hold_s: float) -> Context:
+        """Check whether the caller may make this call, and write a refusal to the audit log."""
+        try:
+            caller = await self._gate.admit(call, ACCESS[method.path], hold_s=hold_s)
+        except BaseException as error:
+            self._note(method, request, error, context_of(call, self._gate.who(call), hold_s))
+            raise
+        return context_of(call, caller, hold_s)
+
+    def _note(self, method: Method, request: Message | None, error: BaseException | None, context: Context) -> None:
+        if self._audit is not None:
+            self._audit.note(method.path, request, error, context)
+
+    def _gathered(self, method: Method, handler: GroupHandler[Any], counts: MethodCounts) -> BatchHandler:
+        hold_s = partial(_hold_s, now=asyncio.get_running_loop().time, default_s=self._default_hold_s)
+        parse, groups = method.request_type.FromString, CallGroups(handler, counts, hold_s=hold_s)
+        prepare_plain, prepare, request_bytes_max = handler.prepare_plain, handler.prepare, handler.request_bytes_max
+        gate, access = self._gate, ACCESS[method.path]
+
+        def gather(raw: bytes, call: PendingCall) -> bool:
+            size = len(raw)
+            if size > request_bytes_max or (caller := gate.find(call, access)) is None:
+                return False
+            try:
+                if call.metadata:
+                    self._check_leader(call)
+                prepared = prepare_plain(raw)
+                if prepared is None:
+                    prepared = prepare(parsed(parse, raw))
+            except RequestError as error:
+                groups.refuse(call, error)
+                return True
+            if prepared is None:
+                return False
+            groups.add(prepared, size, call, caller)
+            return True
+
+        return gather
+
+    def _streaming(self, serve: ServeStream, method: Method, counts: MethodCounts) -> Streaming:
+        async def handle(requests: AsyncIterator[bytes], call: Call) -> None:
+            async with self._long_call(call, method) as context:
+                await serve(requests, call, context)
+
+        return _counted(handle, counts, check=self._gate.check_freshness)
+
+    @asynccontextmanager
+    async def _long_call(self, call: Call, method: Method, request: Message | None = None) -> AsyncIterator[Context]:
+        """Check whether the caller may make a call that can last long. The audit log gets a line when the call starts,
+        and another one if it ends because the caller lacks a permission.
+        """
+        context = await self._admit(call, method, request, self._default_hold_s)
+        self._note(method, request, None, context)
+        try:
+            yield context
+        except (PermissionDenied, Unauthenticated) as error:
+            self._note(method, request, error, context)
+            raise
+
+    def _many(self, method: Method, serve: ServeMany, counts: MethodCounts) -> ServerStreamHandler:
+        parse = method.request_type.FromString
+
+        async def handle(raw: bytes, call: Call) -> None:
+            counts.started += 1
+            counts.received += 1
+            try:
+                self._check_leader(call)
+                request = parsed(parse, raw)
+                async with (
+                    self._long_call(call, method, request) as context,
+                    aclosing(serve(request, context)) as responses,
+                ):
+                    async for response in responses:
+                        answer = response if isinstance(response, bytes) else response.SerializeToString()
+                        await call.write(answer, stalled_s=STALLED_S)
+                        counts.sent += 1
+            except RequestError as error:
+                counts.handled[error.code] += 1
+                raise
+            except TimeoutError:
+                counts.handled[Code.DEADLINE_EXCEEDED] += 1
+                raise DeadlineExceeded(TIMED_OUT, outcome=Outcome.NOT_APPLIED) from None
+            except BaseException as error:
+                counts.handled[_status_of(error)] += 1
+                raise
+            counts.handled[Code.OK] += 1
+
+        return handle
+
+    def _check_leader(self, call: Call | PendingCall) -> None:
+        if requires_leader(call) and not self._node.raft.leader:
+            raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
+
+
+def _hold_s(deadline: float | None, now: Callable[[], float], default_s: float) -> float:
+    """Return the timeout of a request in seconds."""
+    return default_s if deadline is None else time_budget_s(deadline - now())
+
+
+def time_budget_s(left_s: float) -> float:
+    """Return how many seconds the server may spend on a request, given the client's remaining timeout. The rest of the
+    client's timeout is reserved for sending the response.
+    """
+    return max(0.0, left_s - min(HOLD_MARGIN_S, left_s / 4))
+
+
+class _CountingCall:
+    """Passes the responses of a stream on to the client, and counts them."""
+
+    __slots__ = ("_call", "_counts", "connection", "deadline", "identity")
+
+    def __init__(self, call: Call, counts: MethodCounts) -> None:
+        self._call = call
+        self._counts = counts
+        self.deadline = call.deadline
+        self.connection = call.connection
+        self.identity = call.identity
+
+    @property
+    def metadata(self) -> Metadata:
+        return self._call.metadata
+
+    async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
+        await self._call.write(response, stalled_s=stalled_s)
+        self._counts.sent += 1
+
+
+def _counted(serve: Streaming, counts: MethodCounts, *, check: Callable[[], None]) -> Streaming:
+    """Return a function that calls `serve`, and counts its calls, requests and responses. `check` is called for each
+    request on a stream, because a stream can last longer than the caller's login.
+    """
+
+    async def handle(requests: AsyncIterator[bytes], call: Call) -> None:
+        counts.started += 1
+        try:
+            await serve(_each_received(requests, counts, check), _CountingCall(call, counts))
+        except BaseException as error:
+            counts.handled[_status_of(error)] += 1
+            raise
+        counts.handled[Code.OK] += 1
+
+    return handle
+
+
+async def _each_received(
+    requests: AsyncIterator[bytes], counts: MethodCounts, check: Callable[[], None]
+) -> AsyncIterator[bytes]:
+    async for request in requests:
+        check()
+        counts.received += 1
+        yield request
+
+
+def _status_of(error: BaseException) -> Code:
+    """Return the gRPC status with which a call ends. If a call was cancelled, its client has ended it. Unexpected
+    exceptions are bugs, and get the status UNKNOWN.
+    """
+    if isinstance(error, RequestError):
+        return error.code
+    return Code.CANCELLED if isinstance(error, asyncio.CancelledError) else Code.UNKNOWN
+
+
+def header(node: Node, revision: int) -> rpc_pb2.ResponseHeader:
+    """Return the header that every response contains, as in etcd."""
+    return rpc_pb2.ResponseHeader(
+        cluster_id=node.cluster_id, member_id=node.raft.node_id, revision=revision, raft_term=node.raft.term
+    )
+
+
+def header_bytes(node: Node, revision: int) -> bytes:
+    """Return the serialized header of a response. It can be appended to a response whose header has only the revision.
+
+    The appended header contains the revision again, because not every client merges fields that occur twice: protobufjs,
+    which clients for Node.js use, takes the last one.
+    """
+    before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
+    encoded = varint(revision)
+    return before[len(encoded)] + encoded + after
+
+
+@lru_cache(maxsize=4)
+def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
+    """Return the bytes of a response header before and after the value of its revision. The first result is a list,
+    whose index is the size of the encoded revision.
+    """
+    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + _REVISION_TAG
+    after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
+    return [_HEADER_TAG + varint(len(ids) + size + len(after)) + ids for size in range(VARINT_BYTES_MAX + 1)], after
+
+
+def answered(node: Node, response: Any) -> Any:
+    """Add the missing fields to the header of a response from the state machine. If the response is a RequestError, it
+    is raised. A large response is returned serialized, in pieces.
+    """
+    if isinstance(response, RequestError):
+        raise response
+    if isinstance(response, LargeResponse):
+        return [*response.parts, header_bytes(node, response.revision)]
+    response.header.CopyFrom(header(node, response.header.revision))
+    return response
+
+
+async def submit_command(node: Node, command: store_pb2.Command, context: Context) -> Any:
+    """Apply one command, and return its response. If the command was refused, the RequestError is raised."""
+    commands = store_pb2.BatchRequest(commands=(command,)).SerializeToString()
+    (answer,) = await node.submit(commands, 1, caller=context.caller, timeout_s=context.hold_s)
+    return answered(node, answer)
+
+
+def submit_all(node: Node, commands: Together[bytes], respond: Respond) -> None:
+    """Combine the commands of several calls, and submit them to the log in one step. Each command is a serialized
+    BatchRequest.
+    """
+
+    def complete(answers: Any) -> None:
+        if isinstance(answers, RequestError):
+            respond(answers)
+            return
+        respond(serialized(node, answers))
+
+    requests = commands.requests
+    node.submit_then(b"".join(requests), len(requests), complete, caller=commands.caller, timeout_s=commands.hold_s)
+
+
+def serialized(node: Node, answers: Sequence[Any]) -> list[Any]:
+    """Add the missing fields to the headers of responses from the state machine, and serialize the responses. Errors
+    stay as they are.
+    """
+    if isinstance(answers, PutResponses):
+        before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
+        return [before[len(revision)] + revision + after for revision in map(rare_varint, answers.revisions)]
+    missing = header(node, 0)
+
+    def complete(answer: Any) -> Response | RequestError:
+        if isinstance(answer, RequestError):
+            return answer
+        if isinstance(answer, LargeResponse):
+            return [*answer.parts, header_bytes(node, answer.revision)]
+        answer.header.MergeFrom(missing)
+        encoded: bytes = answer.SerializeToString()
+        return encoded
+
+    return [complete(answer) for answer in answers]
+
+
+def _with_header(answer: bytes | RequestError, header: bytes) -> Response | RequestError:
+    if isinstance(answer, RequestError):
+        return answer
+    return [answer, header] if len(answer) >= LARGE_BYTES else answer + header
+
+
+def read_all(node: Node, read: Callable[[StateMachine, T], bytes], reads: Together[T], respond: Respond) -> None:
+    """Answer several read requests with one linearizable read. `read` answers one request."""
+    read_bytes(node, lambda machine, requests: read_each(requests, partial(read, machine)), reads, respond)
+
+
+def read_bytes(
+    node: Node,
+    job: Callable[[StateMachine, Sequence[T]], Sequence[bytes | RequestError]],
+    reads: Together[T],
+    respond: Respond,
+    *,
+    is_short: bool = False,
+    is_local: bool = False,
+) -> None:
+    """Call `job` on the state machine's thread, and send its results as the responses to several requests. Response
+    headers are added here, because the results of `job` have no headers.
+
+    If the responses are large, `job` may answer only the first requests. If `job` has answered only the first requests,
+    it is called again for the remaining requests.
+    """
+
+    def complete(found: Any) -> None:
+        if isinstance(found, RequestError):
+            respond(found)
+            return
+        revision, answers = found
+        end = header_bytes(node, revision)
+        respond([_with_header(one, end) for one in answers])
+        if left := reads.requests[len(answers) :]:
+            # The quorum's confirmation of the first read is also valid for the remaining reads.
+            read_bytes(node, job, replace(reads, requests=left), respond, is_local=True)
+
+    node.read_then(
+        lambda machine: (machine.revision, job(machine, reads.requests)),
+        complete,
+        timeout_s=reads.hold_s,
+        is_short=is_short,
+        is_local=is_local,
+    )
+
+
+def requires_leader(call: Call | PendingCall) -> bool:
+    """Whether the client wants an error instead of waiting for a leader: etcd's `WithRequireLeader`."""
+    return ("hasleader", "true") in call.metadata

@@ -1,0 +1,150 @@
+"""Reads ranges of any length. A short range is read in one step. A long range is read in several steps, between which
+the state machine does other work.
+
+The whole response belongs to one revision, which is fixed when reading starts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from time import monotonic
+from typing import Any, Final
+
+from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, ResourceExhausted
+from raftkv.node import Node
+from raftkv.pb import rpc_pb2
+from raftkv.server.calls.long_reads import Turn
+from raftkv.state.auth import Caller
+from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
+from raftkv.state.mvcc.work_limit import Allowance
+
+SLICE_KEYS = 100
+SLICES_AT_ONCE = 12
+"""Maximum number of slices, of `SLICE_KEYS` keys each, that are read in one step. One step is enough for most ranges.
+"""
+BYTES_AT_ONCE = 640 * 1024
+"""One step of reading a range ends after this number of bytes, which is about the size of 500 Kubernetes objects.
+"""
+STEP_S: Final = 0.005
+"""One step of reading a range also ends after this number of seconds, because comparing or sorting large values can
+take long.
+"""
+SHORT_GETS_MAX: Final = 16
+"""A request with more gets than this is executed on the state machine's thread, and not on the event loop.
+"""
+READ_WEIGHT = 32
+"""Cost of one step of reading a range, compared with the read of a single key. `Node.read` receives this cost as its
+argument `weight`. A step of reading takes about a millisecond if the range was not read before.
+"""
+
+
+class RangeReading:
+    """Reads one range, or all ranges of a txn that only reads. Create the object on the state machine's thread.
+    Afterwards, call `read_rest` on the event loop if `is_long` is True.
+
+    Raises:
+        Compacted, FutureRevision.
+        ResourceExhausted: the response would be too large.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        request: rpc_pb2.RangeRequest | rpc_pb2.TxnRequest,
+        caller: Caller,
+        room: Allowance | None = None,
+        *,
+        joined_bytes_max: int = ANSWER_BYTES_MAX,
+    ) -> None:
+        """`room` is the remaining size for the responses of a batch; None if the size is not limited, as in etcd."""
+        self.revision = machine.revision
+        """The store's revision when reading began, which the header of the response contains."""
+        self._room = room
+        self._parts: list[bytes] = []
+        self._rest: Iterator[bytes] | None = None
+        if room is not None and room.is_spent:
+            raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
+        if isinstance(request, rpc_pb2.TxnRequest):
+            self._rest = machine.txn_slices(request, caller, SLICE_KEYS)
+        elif request.range_end:
+            self._rest = machine.range_slices(request, caller, SLICE_KEYS, joined_bytes_max)
+        else:
+            self._add(machine.range_bytes(request, caller))
+            return
+        try:
+            self.read_on(machine)
+        except ResourceExhausted:
+            self._close()
+            raise
+
+    @property
+    def size(self) -> int:
+        """Number of bytes that were read so far."""
+        return sum(map(len, self._parts))
+
+    @property
+    def parts(self) -> list[bytes]:
+        """The parts that together form `response`."""
+        assert not self.is_long, "a response without its end"
+        return self._parts
+
+    @property
+    def response(self) -> bytes:
+        """The serialized response. The header of the serialized response has only the revision."""
+        return b"".join(self.parts)
+
+    @property
+    def is_long(self) -> bool:
+        """Whether a part of the range must still be read."""
+        return self._rest is not None
+
+    async def read_rest(self, node: Node, turn: Turn) -> None:
+        """Wait until the limit for simultaneous long reads allows this read, and then read the rest of the range.
+
+        Raises:
+            Compacted: a snapshot has replaced the state during the read.
+            ResourceExhausted: the response is too large, or the read could not start in time.
+            Unavailable, DeadlineExceeded: the node stopped, or the timeout has passed.
+        """
+        try:
+            await turn.come()
+            while self.is_long:
+                await node.read_local(self.read_on, timeout_s=turn.left_s, weight=READ_WEIGHT)
+        finally:
+            self.close(node)
+
+    def take(self) -> bytes:
+        """Return the part of the serialized response that was read since the last call of this method."""
+        parts, self._parts = self._parts, []
+        return b"".join(parts)
+
+    def close(self, node: Node) -> None:
+        """Release the resources of an unfinished read, on the state machine's thread."""
+        if self._rest is not None:
+            node.run(lambda _: self._close())
+
+    def read_on(self, _machine: StateMachine) -> None:
+        """Read the next part of the range on the state machine's thread."""
+        size = 0
+        end = monotonic() + STEP_S
+        for _ in range(SLICES_AT_ONCE):
+            part = None if self._rest is None else next(self._rest, None)
+            if part is None:
+                self._rest = None
+                return
+            self._add(part)
+            size += len(part)
+            if size >= BYTES_AT_ONCE or monotonic() >= end:
+                return
+
+    def _add(self, part: bytes) -> None:
+        if self._room is not None and not self._room.has_room(len(part)):
+            raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
+        self._parts.append(part)
+
+    def _close(self) -> None:
+        rest: Any = self._rest
+        self._rest = None
+        if rest is not None:
+            rest.close()

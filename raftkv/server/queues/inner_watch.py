@@ -1,0 +1,79 @@
+"""Lets the node itself watch keys, through the Watch service but without a network connection."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Final, Self
+
+from raftkv.net.listeners.call import Response, whole
+from raftkv.pb import rpc_pb2
+from raftkv.server.calls.context import Context
+from raftkv.server.services.watch import WatchService
+
+WAITING_MAX: Final = 16
+"""Maximum number of watch responses that wait until the node reads them. If changes arrive faster than they are read,
+the watch later reads the remaining changes from the store's history.
+"""
+
+
+class InnerWatch:
+    """A context manager for one stream of watches. `next` returns responses that have events, or the response that ends
+    a watch.
+    """
+
+    def __init__(self, service: WatchService, context: Context, *watches: rpc_pb2.WatchCreateRequest) -> None:
+        self._service = service
+        self._context = context
+        self._watches = watches
+        self._responses: asyncio.Queue[bytes] = asyncio.Queue(WAITING_MAX)
+
+    async def next(self) -> rpc_pb2.WatchResponse:
+        """Return the next response that has events or ends a watch.
+
+        Raises:
+            Unavailable: the server stops.
+        """
+        while True:
+            taking = asyncio.ensure_future(self._responses.get())
+            try:
+                await asyncio.wait((taking, self._serving), return_when=asyncio.FIRST_COMPLETED)
+                if not taking.done():
+                    self._serving.result()
+                    raise AssertionError("a watch ended without a reason")
+                response = rpc_pb2.WatchResponse.FromString(taking.result())
+            finally:
+                taking.cancel()
+            if response.events or response.canceled:
+                return response
+
+    async def __aenter__(self) -> Self:
+        watching = self._service.watch(self._requests(), self, self._context)
+        self._serving = asyncio.create_task(watching, name="raftkv-inner-watch")
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._serving.cancel()
+        await asyncio.wait((self._serving,))
+        if not self._serving.cancelled():
+            self._serving.exception()  # Reading the exception prevents asyncio from logging it.
+
+    async def _requests(self) -> AsyncIterator[bytes]:
+        for watch in self._watches:
+            yield rpc_pb2.WatchRequest(create_request=watch).SerializeToString()
+
+    # Interface for the service ----------------------------------------------------------------------------------------
+
+    deadline: Final = None
+    identity: Final = None
+    metadata: Final = ()
+    """The node's own watch has no header `hasleader`, so it does not end when there is no leader."""
+
+    @property
+    def connection(self) -> str:
+        """Return a unique connection name, so that limits per connection do not affect this watch."""
+        return f"inner:{id(self):x}"
+
+    async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
+        async with asyncio.timeout(stalled_s):
+            await self._responses.put(whole(response))

@@ -1,0 +1,289 @@
+"""Waits in a queue for a lock or a leadership, on behalf of a client of etcd's Lock or Election service. The keys of a
+queue have the layout in `raftkv.pb.key_queue_requests`, which raftkv's own client uses, too. All calls that wait in the
+same queue share one watch (`queue_view`). If the lease of a waiting call expires, the call's key is deleted, and the
+call ends. (After the lease has expired, etcd's server goes on waiting, and then returns a lock that the client does not
+hold.) A call that fails while it waits deletes its key.
+
+A client can repeat a call with the same lease while the first call ends, even at another node. The repeated call then
+finds the key of the first call, and writes it again. The first call deletes its key only if no other call has written
+the key since then. Otherwise, the repeated call could return a lock whose key is deleted a moment later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from raftkv.errors import STOPPED, Code, Compacted, DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.net.listeners.call import whole
+from raftkv.pb import key_queue_requests as requests
+from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.pace import Pace
+from raftkv.server.queues.inner_watch import InnerWatch
+from raftkv.server.queues.queue_view import QueueView
+from raftkv.server.services.kv import KvService
+from raftkv.server.services.lease import LeaseService
+from raftkv.server.services.watch import WatchService
+from raftkv.state.auth import Caller
+
+SESSION_TTL_S: Final = 60
+"""TTL in seconds of the lease that a request gets if it names no lease."""
+STEPS_AT_ONCE: Final = 50
+"""Maximum number of waiting calls that continue in one iteration of the event loop. Each waiting call that continues
+takes about 100 µs.
+"""
+LEAVE_AGAIN_S: Final = 0.5
+"""Time in seconds between two attempts to delete an entry while there is no quorum."""
+DEADLINE_TEXT: Final = "context deadline exceeded"
+
+
+@dataclass(slots=True)
+class QueueEntry:
+    """An entry in a queue, which is stored as a key.
+
+    Attributes:
+        key: key of the entry.
+        revision: revision at which the key was created.
+        lease: lease to which the key is attached.
+        has_waited: whether this call has created the key, or has seen another key before it. If neither is the case,
+            the client might hold the lock already.
+        header: header of the response to the transaction in which this call has written the key.
+    """
+
+    key: bytes
+    revision: int
+    lease: int
+    has_waited: bool
+    header: rpc_pb2.ResponseHeader
+
+    def is_same(self, found: mvcc_pb2.KeyValue) -> bool:
+        """Return whether `found` is this entry's key and is still attached to the entry's lease."""
+        return (found.key, found.create_revision, found.lease) == (self.key, self.revision, self.lease)
+
+
+class KeyQueues:
+    """Enters and leaves the queues of locks and elections. Each entry in a queue is a key in the store.
+
+    Args:
+        hold_s: timeout in seconds for each request to the store.
+    """
+
+    def __init__(self, kv: KvService, leases: LeaseService, watches: WatchService, *, hold_s: float) -> None:
+        self._kv = kv
+        self._leases = leases
+        self._watches = watches
+        self._hold_s = hold_s
+        self._pace = Pace(STEPS_AT_ONCE)
+        self._ended: deque[tuple[bytes, asyncio.Task[QueueEntry], Context]] = deque()
+        """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
+        self._leaving: asyncio.Task[None] | None = None
+        self._views: dict[tuple[Caller, bytes], QueueView] = {}
+        """The queues in which calls wait, by caller and prefix. Different callers do not share a `QueueView`, because
+        each caller needs the permission to read the queue.
+        """
+
+    async def take(
+        self,
+        name: bytes,
+        lease: int,
+        value: bytes | None,
+        context: Context,
+    ) -> tuple[QueueEntry, rpc_pb2.ResponseHeader]:
+        """Enter a queue, and wait until the new entry is the first one. Returns the entry, and the header of the last
+        response from the store.
+
+        Args:
+            name: name of the queue.
+            lease: lease to which the entry is attached; 0 to grant a new lease.
+            value: value of the entry's key; None to keep the value of an existing key.
+            context: with the maximum time to wait, or infinity to wait until the client disconnects or the lease
+                expires.
+
+        Raises:
+            RequestError: the entry has not become the first one in the queue, and is deleted.
+        """
+        deadline = asyncio.get_running_loop().time() + context.hold_s
+        context = context._replace(hold_s=self._hold_s)
+        prefix = requests.prefix_of(name)
+        await self._pace.turn()
+        lease = lease or await self.new_lease(context)
+        while True:
+            # Let `_enter` run to its end even if the caller disconnects. If `_enter` were cancelled halfway, its key
+            # could remain in the queue.
+            entering = asyncio.create_task(self._enter(prefix, lease, value, context))
+            try:
+                place = await asyncio.shield(entering)
+                header = await self._turn(prefix, place, deadline, context)
+            except BaseException as error:
+                if _might_have_entered(entering):
+                    leaving = self._leave_later(prefix, entering, context)
+                    if isinstance(error, Unavailable) and error.message == STOPPED:
+                        # A stopping node waits for its calls, so delete the key before this call ends.
+                        await asyncio.wait([leaving], timeout=LEAVE_AGAIN_S)
+                if isinstance(error, RequestError) and not entering.cancelled() and entering.done():
+                    error.outcome = Outcome.UNKNOWN  # It is unknown whether the key was deleted.
+                raise
+            if header is not None:
+                return place, header
+
+    async def new_lease(self, context: Context) -> int:
+        """If a request names no lease, grant a lease for it. The server does not renew a lease that it grants for a
+        lock or an election.
+        """
+        granted = await self._leases.grant(rpc_pb2.LeaseGrantRequest(TTL=SESSION_TTL_S), context)
+        return int(granted.ID)
+
+    async def owner(self, name: bytes, context: Context) -> tuple[rpc_pb2.ResponseHeader, mvcc_pb2.KeyValue | None]:
+        """Return the first key in a queue; None if the queue is empty."""
+        return await self._find(lambda: requests.owner(requests.prefix_of(name)), context)
+
+    def watch(self, context: Context, *watches: rpc_pb2.WatchCreateRequest) -> InnerWatch:
+        return InnerWatch(self._watches, context, *watches)
+
+    async def change(
+        self, key: bytes, revision: int, operation: rpc_pb2.RequestOp, context: Context
+    ) -> rpc_pb2.TxnResponse:
+        """Execute an operation on a key, but only if the key was created at `revision`."""
+        response: rpc_pb2.TxnResponse = await self._kv.txn(requests.change(key, revision, operation), context)
+        return response
+
+    async def _enter(self, prefix: bytes, lease: int, value: bytes | None, context: Context) -> QueueEntry:
+        request = requests.enter(prefix, lease, value or b"")
+        key = request.compare[0].key
+        put = rpc_pb2.PutRequest(key=key, value=value or b"", lease=lease, ignore_value=value is None, prev_kv=True)
+        again = requests.if_attached(key, lease, rpc_pb2.RequestOp(request_put=put))
+        request.failure[0].CopyFrom(rpc_pb2.RequestOp(request_txn=again))
+        while True:
+            done = await self._kv.txn(request, context)
+            await self._pace.turn()
+            if done.succeeded:
+                return QueueEntry(key, done.header.revision, lease, True, done.header)
+            if (existing := done.responses[0].response_txn).succeeded:
+                created = existing.responses[0].response_put.prev_kv.create_revision
+                return QueueEntry(key, created, lease, False, done.header)
+
+    async def _turn(
+        self, prefix: bytes, place: QueueEntry, deadline: float, context: Context
+    ) -> rpc_pb2.ResponseHeader | None:
+        """Wait until one revision shows this entry as the first in the queue; None if the entry was deleted."""
+        while True:
+            header, first = await self._find(lambda: requests.owner(prefix), context)
+            if first is not None and place.is_same(first):
+                return header
+            place.has_waited = True
+            own = await self._range(rpc_pb2.RangeRequest(key=place.key), context)
+            if not own.kvs or not place.is_same(own.kvs[0]):
+                return None
+            await self._wait(prefix, place, header.revision, deadline, context)
+
+    async def _last_before(
+        self, prefix: bytes, place: QueueEntry, context: Context
+    ) -> tuple[rpc_pb2.ResponseHeader, mvcc_pb2.KeyValue | None]:
+        """Return the entry directly before this one in the queue."""
+        return await self._find(lambda: requests.last_before(prefix, place.revision), context)
+
+    async def _wait(self, prefix: bytes, place: QueueEntry, revision: int, deadline: float, context: Context) -> None:
+        """Wait until a change of the queue might have made this entry the first one, or might have deleted it. At
+        `revision`, another entry was before this entry in the queue.
+        """
+        name = (context.caller, prefix)
+        view = self._views.get(name)
+        if view is None or view.has_ended:
+            view = self._views[name] = QueueView(
+                prefix, partial(self._members, prefix, context), partial(self.watch, context)
+            )
+        left_s = deadline - asyncio.get_running_loop().time()
+        try:
+            async with asyncio.timeout(None if left_s == math.inf else left_s):
+                await view.wait(place.key, place.revision, revision)
+        except TimeoutError:
+            raise DeadlineExceeded(DEADLINE_TEXT, outcome=Outcome.NOT_APPLIED) from None
+        finally:
+            if not view.is_used:
+                view.close()
+                if self._views.get(name) is view:
+                    del self._views[name]
+        if view.is_stopped:
+            raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
+
+    async def _members(self, prefix: bytes, context: Context) -> tuple[int, list[mvcc_pb2.KeyValue]]:
+        """Return the keys of all entries in a queue, and the revision at which they were read."""
+        header, members = await self._find(lambda: requests.all_members(prefix), context)
+        return header.revision, members
+
+    async def _find(
+        self, search: Callable[[], requests.Search], context: Context
+    ) -> tuple[rpc_pb2.ResponseHeader, Any]:
+        """Search for keys. Returns the header of the first response, and the result of the search."""
+        while True:
+            steps = search()
+            response = await self._range(next(steps), context)
+            header = response.header
+            try:
+                while True:
+                    response = await self._range(steps.send((header.revision, response.kvs)), context)
+            except StopIteration as end:
+                return header, end.value
+            except Compacted:
+                continue  # The history was compacted during a long search, which must start again.
+
+    async def _range(self, request: rpc_pb2.RangeRequest, context: Context) -> rpc_pb2.RangeResponse:
+        response = whole(await self._kv.range(request, context))
+        await self._pace.turn()
+        return rpc_pb2.RangeResponse.FromString(response)
+
+    def _leave_later(self, prefix: bytes, entering: asyncio.Task[QueueEntry], context: Context) -> asyncio.Task[None]:
+        """Delete the queue entry of a call that has failed. Returns the task that deletes it."""
+        self._ended.append((prefix, entering, context))
+        if self._leaving is None or self._leaving.done():
+            self._leaving = asyncio.create_task(self._leave_some_at_a_time(), name="raftkv-leave-queue")
+        return self._leaving
+
+    async def _leave_some_at_a_time(self) -> None:
+        """Delete the queue entries of calls that have failed. The entries are deleted in small groups, because
+        thousands of calls can fail at the same time.
+        """
+        while self._ended:
+            some = [self._ended.popleft() for _ in range(min(STEPS_AT_ONCE, len(self._ended)))]
+            await asyncio.gather(*(self._leave(*one) for one in some))
+
+    async def _leave(self, prefix: bytes, entering: asyncio.Task[QueueEntry], context: Context) -> None:
+        """Delete the queue entry of a call that has failed. Without a quorum, repeat the deletion until there is one,
+        because a client that renews its lease would otherwise keep all later entries waiting.
+        """
+        while True:
+            try:
+                place = await entering
+                if place.has_waited or (await self._last_before(prefix, place, context))[1] is not None:
+                    request = requests.leave_unless_written(place.key, place.header.revision)
+                    await self._kv.txn(request, context)
+                return
+            except (Unavailable, DeadlineExceeded) as error:
+                if error.message == STOPPED or entering.exception() is not None:
+                    return  # The node has stopped, or the call has not entered the queue.
+            except RequestError:
+                return
+            await asyncio.sleep(LEAVE_AGAIN_S)
+
+
+def _might_have_entered(entering: asyncio.Task[QueueEntry]) -> bool:
+    """Return whether a call has entered its queue, or might still do so."""
+    return not entering.done() or not (entering.cancelled() or entering.exception())
+
+
+def unknown(text: str) -> RequestError:
+    """Return an error with the code UNKNOWN, which all errors of etcd's Lock and Election services have."""
+    return RequestError(text, code=Code.UNKNOWN)
+
+
+def as_unknown(error: RequestError) -> RequestError:
+    """Convert an error of the store into the form that etcd's Lock and Election services use."""
+    if isinstance(error, (Unavailable, DeadlineExceeded)):
+        return error  # For these two errors, clients repeat the request, so return the error unchanged.
+    return RequestError(error.message, code=Code.UNKNOWN, outcome=error.outcome)

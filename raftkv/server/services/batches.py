@@ -1,0 +1,293 @@
+"""raftkv's own gRPC service, which processes batches of operations from many callers, and opens client sessions.
+
+The writes of a batch are copied to the log without being converted. The reads of a batch share one ReadIndex round and
+a size limit. The operations of a batch run concurrently, as if different callers had sent them. A caller that needs a
+certain order must wait for each response before it sends the next operation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Coroutine, Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from raftkv import wire
+from raftkv.errors import STOPPED, InvalidArgument, Outcome, RequestError, Unavailable
+from raftkv.net.listeners.rpc import parsed
+from raftkv.node import Node
+from raftkv.node.proposals import BATCH_COMMANDS_MAX
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
+from raftkv.server.audit import AuditLog
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve, header, header_bytes, submit_command
+from raftkv.server.calls.limits import Limits, txn_weight
+from raftkv.server.calls.long_reads import LongReadLimit, Turn
+from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
+from raftkv.state.auth import Caller
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.plain_puts import PutResponses, plain_puts
+from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
+from raftkv.state.mvcc.work_limit import Allowance
+
+TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
+ANSWERS_BYTES_MAX = 64 * 1024 * 1024
+"""Maximum total size of the responses to all range requests in a batch. Without a limit, a batch could contain
+thousands of small requests that each return a megabyte.
+"""
+JOB_GETS_MAX = 256
+"""Maximum number of gets that the state machine's thread executes in one step. The limit `JOB_GETS_MAX` counts the read
+of one range as `JOB_GETS_PER_RANGE` gets.
+"""
+JOB_GETS_PER_RANGE = 64
+JOB_BYTES = 1024 * 1024
+_ANSWERS_TAG: Final = b"\x7a"  # BatchResponse.answers
+_TAGS: Final = {"delete_range": b"\x12", "txn": b"\x1a", "range": b"\x32"}  # Fields of Answer
+_PUT_HEADS: Final = [
+    bytes((*_ANSWERS_TAG, size + 5, 0x0A, size + 3, 0x0A, size + 1, 0x18)) for size in range(VARINT_BYTES_MAX + 1)
+]
+"""The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision."""
+QUIET_S = 0.05
+SEND_AWAY_MAX_S = 0.4
+
+
+class StoreService:
+    """Processes batches, and opens sessions. `batch_stream.py` receives the batches, and sends the responses."""
+
+    def __init__(self, node: Node, limits: Limits, turns: LongReadLimit, audit: AuditLog | None = None) -> None:
+        self._node = node
+        self._audit = audit
+        self._limits = limits
+        self._turns = turns
+        self._sends_away = False
+        self._asked_at = 0.0
+
+    def methods(self) -> dict[str, Serve]:
+        return {paths.OPEN_SESSION: self.open_session}
+
+    async def send_away(self) -> None:
+        """Refuse all batches, so that clients use another node. The call returns when no more batches arrive.
+
+        If a stopping node simply closed its connections, callers would not know whether their last batches were
+        applied. A refused batch was certainly not applied, so raftkv's client can send it to another node.
+        """
+        self._sends_away = True
+        loop = asyncio.get_running_loop()
+        began = self._asked_at = loop.time()
+        while (left_s := min(self._asked_at + QUIET_S, began + SEND_AWAY_MAX_S) - loop.time()) > 0:  # noqa: ASYNC110 - the loop waits for time to pass
+            await asyncio.sleep(left_s)
+
+    async def batch(self, raw: bytes, context: Context) -> list[bytes]:
+        """Process the operations of a batch independently of each other. Returns the serialized BatchResponse, in several
+        pieces if it is large.
+
+        Raises:
+            InvalidArgument: the batch has more than BATCH_COMMANDS_MAX commands, and none was applied. A batch becomes
+                one log entry, and applying a larger entry would block every node for too long.
+        """
+        if self._sends_away:
+            self._asked_at = asyncio.get_running_loop().time()
+            raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
+        request = _parse(raw)
+        if self._audit is None and self._limits.admits(len(raw), self._node) and plain_puts(request, raw) is not None:
+            return await self._put_all(request, context)
+        if not all(command.HasField("range") for command in request.commands):
+            await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        answers: list[Any] = [None] * len(request.commands)
+        writes: list[int] = []
+        reads: list[int] = []
+        local_reads: list[int] = []
+        for position, command in enumerate(request.commands):
+            try:
+                self._limits.check(command, self._node)
+            except RequestError as error:
+                answers[position] = error
+                continue
+            if command.HasField("range"):
+                (local_reads if command.range.serializable else reads).append(position)
+            else:
+                writes.append(position)
+        room = Allowance(ANSWERS_BYTES_MAX)
+        work: list[Coroutine[Any, Any, None]] = []
+        if writes:
+            work.append(self._write(request, writes, answers, context))
+        if reads:
+            work.append(self._read(request, reads, answers, context, room, self._node.read))
+        if local_reads:
+            work.append(self._read(request, local_reads, answers, context, room, self._node.read_local))
+        try:
+            if len(work) == 1:
+                await work[0]  # Most batches contain only one kind of operation, and need no additional task.
+            else:
+                await asyncio.gather(*work)
+        except asyncio.CancelledError:
+            if self._audit is not None:  # The client has disconnected, but its writes might be applied nevertheless.
+                results = [asyncio.CancelledError() if answer is None else answer for answer in answers]
+                self._audit.note_commands(request.commands, results, context)
+            raise
+        if self._audit is not None:
+            self._audit.note_commands(request.commands, answers, context)
+        return _respond(self._node, request, answers)
+
+    async def open_session(self, request: store_pb2.OpenSessionRequest, context: Context) -> Any:
+        """Open a client session, in which a write is applied only once, even if the client sends it several times."""
+        if self._sends_away:
+            raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
+        request.salt = secrets.randbits(64)
+        return await submit_command(self._node, store_pb2.Command(open_session=request), context)
+
+    async def _put_all(self, request: store_pb2.BatchRequest, context: Context) -> list[bytes]:
+        """Process a batch of plain puts, which need no further checks."""
+        count = len(request.commands)
+        try:
+            answers = await self._node.submit(
+                request.SerializeToString(), count, caller=context.caller, timeout_s=context.hold_s
+            )
+        except RequestError as error:
+            answers = [error] * count
+        return _respond(self._node, request, answers)
+
+    async def _write(
+        self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
+    ) -> None:
+        parts = list(_parts(request, positions))
+        if len(parts) > 1:  # One log entry with so many commands would take too long to apply.
+            await asyncio.gather(*(self._write(request, part, answers, context) for part, _ in parts))
+            return
+        ((_, weight),) = parts
+        if len(positions) == len(request.commands):
+            batch = request
+        else:
+            batch = store_pb2.BatchRequest(commands=[request.commands[position] for position in positions])
+        try:
+            commands = batch.SerializeToString()
+            results = await self._node.submit(
+                commands, len(positions), caller=context.caller, timeout_s=context.hold_s, operations=weight
+            )
+        except RequestError as error:
+            results = [error] * len(positions)
+        for position, result in zip(positions, results, strict=True):
+            answers[position] = result
+
+    async def _read(
+        self,
+        request: store_pb2.BatchRequest,
+        positions: list[int],
+        answers: list[Any],
+        context: Context,
+        room: Allowance,
+        read: Any,
+    ) -> None:
+        """Read the ranges of a batch in groups, and complete each group before the next one starts.
+
+        All long ranges of a batch count as one long read (`LongReadLimit`). If each long range counted separately, many
+        partly processed batches could wait for each other, and no batch would be completed. If the ranges of a batch
+        are read in several steps, only the first step needs a confirmation by a quorum. The later reading steps need no
+        new confirmation by a quorum, because they read the same state as the first step, or a newer state.
+        """
+        with self._turns.turn(context.hold_s) as turn:
+            while positions:
+                ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
+                try:
+                    job = partial(_ranges, requests=ranges, caller=context.caller, room=room)
+                    is_short = len(ranges) <= SHORT_GETS_MAX and not any(one.range_end for one in ranges)
+                    readings = await read(job, timeout_s=turn.left_s, is_short=is_short)
+                except RequestError as error:
+                    readings = [error] * len(positions)
+                for position, reading in zip(positions, readings, strict=False):
+                    answers[position] = await self._finish(reading, turn)
+                positions = positions[len(readings) :]
+                read = self._node.read_local
+
+    async def _finish(self, reading: RangeReading | RequestError, turn: Turn) -> bytes | RequestError:
+        if isinstance(reading, RequestError):
+            return reading
+        try:
+            if reading.is_long:
+                await reading.read_rest(self._node, turn)
+            return reading.response
+        except RequestError as error:
+            return error
+
+
+def _parse(raw: bytes) -> store_pb2.BatchRequest:
+    # A batch is copied to the log without being converted, so it must not contain unknown fields.
+    return parsed(_not_too_many, raw)
+
+
+def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
+    """Parse a batch, and check the number of its commands. Because a command can be as short as two bytes, even a small
+    request can contain too many commands.
+    """
+    request = store_pb2.BatchRequest.FromString(raw)
+    if len(request.commands) > BATCH_COMMANDS_MAX:
+        raise InvalidArgument(TOO_MANY_COMMANDS)
+    return request
+
+
+def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tuple[list[int], int]]:
+    """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts. Yield each part
+    of the batch, together with the number of plain puts that would take equally long.
+    """
+    start = weight = 0
+    for end, position in enumerate(positions):
+        command = request.commands[position]
+        more = txn_weight(command.txn) if command.HasField("txn") else 1
+        if weight and weight + more > BATCH_COMMANDS_MAX:
+            yield positions[start:end], weight
+            start, weight = end, 0
+        weight += more
+    yield positions[start:], weight
+
+
+def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller: Caller, room: Allowance) -> list[Any]:
+    """Read the next ranges of a batch on the state machine's thread. For a long range, this call reads only the first
+    part. If a range cannot be read, its result is a RequestError.
+
+    One call reads at least one range, and more ranges if they are cheap.
+    """
+    results: list[Any] = []
+    gets = size = 0
+    for request in requests:
+        if gets >= JOB_GETS_MAX or size >= JOB_BYTES:
+            break
+        gets += JOB_GETS_PER_RANGE if request.range_end else 1
+        try:
+            reading = RangeReading(machine, request, caller, room)
+            size += reading.size
+            results.append(reading)
+        except RequestError as error:
+            results.append(error)
+    return results
+
+
+def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
+    """Return the response to a batch. All operations of the batch share one header, and only the revision is repeated
+    for each operation. Large responses are appended without a copy, because protobuf merges concatenated messages.
+    """
+    if isinstance(answers, PutResponses):
+        revisions = map(rare_varint, answers.revisions)
+        return [header_bytes(node, 0), b"".join([_PUT_HEADS[len(revision)] + revision for revision in revisions])]
+    pieces: list[bytes] = []
+    response = store_pb2.BatchResponse(header=header(node, 0))
+    for command, answer in zip(request.commands, answers, strict=True):
+        if isinstance(answer, LargeResponse) or (isinstance(answer, bytes) and len(answer) >= LARGE_BYTES):
+            parts = [answer] if isinstance(answer, bytes) else answer.parts
+            size = sum(map(len, parts))
+            head = _TAGS[command.WhichOneof("operation")] + varint(size)
+            pieces += [response.SerializeToString(), _ANSWERS_TAG + varint(len(head) + size) + head, *parts]
+            response = store_pb2.BatchResponse()
+            continue
+        slot = response.answers.add()
+        # Most responses are of type PutResponse, and comparing types is faster than comparing names.
+        if isinstance(answer, rpc_pb2.PutResponse):
+            slot.put.CopyFrom(answer)
+        elif isinstance(answer, RequestError):
+            slot.failure.CopyFrom(wire.encode_error(answer))
+        elif isinstance(answer, bytes):
+            slot.range.MergeFromString(answer)
+        else:
+            getattr(slot, command.WhichOneof("operation")).MergeFrom(answer)
+    return [*pieces, response.SerializeToString()]

@@ -1,0 +1,1 @@
+"""Decides which member of which cluster a starting node is, and what it does if its data is missing or refused."""

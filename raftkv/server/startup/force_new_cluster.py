@@ -1,0 +1,158 @@
+"""`raftkv serve --force-new-cluster`: continue with one member after the quorum was lost for good.
+
+The remaining member begins a new term, as if a quorum had elected it. In the new term, the remaining member adds
+entries to its log that remove all other members. All older entries in the log of the remaining member count as
+committed. The remaining member starts as usual after these changes, and new members can join. A cluster keeps its ID,
+its sessions and its leases when it continues with one member. If a removed member starts again, the remaining member
+tells it about the removal, and the removed member stops. The new term has a mark of its own (`raftkv.lineage`), and is
+higher than the term in the tie-breaker's record, so that a member that has continued alone stops when it reads the
+record.
+
+Source: etcd, `createConfChangeEnts` in server/etcdserver/raft.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Sequence
+from contextlib import closing
+from functools import reduce
+
+from raftkv.config import ServerConfig
+from raftkv.disk import disk_errors, sync_directory
+from raftkv.errors import ConfigError, PeerError, Unavailable
+from raftkv.lineage import mark_data
+from raftkv.net.addresses import address_of
+from raftkv.node import recover_raft, unapplied_entries
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.raft import RaftConfig
+from raftkv.raft.ready import Save
+from raftkv.raft.types import Entry, EntryKind, HardState, Membership, NodeId, SavedMark
+from raftkv.server.membership import dial_overrides
+from raftkv.server.startup.bootstrap import ask_members, dial_address_of
+from raftkv.server.tie_breakers import Credentials, open_record
+from raftkv.state.machine import MemberTable, StateMachine
+from raftkv.state.machine.members import after_change
+from raftkv.storage import DataDir, Wal
+from raftkv.storage.refusal import end_refusal
+from raftkv.transport.dialing import ClientContext
+
+DONE_FILE = "force-new-cluster.done"
+"""This file shows that `--force-new-cluster` was carried out, so that a restart does not repeat it. A second run of
+`--force-new-cluster` would remove new members that have not started yet.
+"""
+
+READ_S = 5.0
+
+log = logging.getLogger("raftkv.server")
+
+
+async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: ClientContext | None) -> None:
+    """Append entries to this member's log that remove all other members, unless this was done before.
+
+    Args:
+        config: flags of this member.
+        data_dir: data directory of this member, whose log and state must not be open yet.
+        tls: TLS settings for connections to the other members, to check that none of them still runs.
+
+    Raises:
+        ConfigError: another member still answers, or this member was removed from the cluster.
+        StorageError: the data cannot be read or written.
+    """
+    done = data_dir.path / DONE_FILE
+    if done.exists():
+        log.warning(
+            "--force-new-cluster is ignored: it was carried out before. Leave it out, or remove %s to repeat it", done
+        )
+        return
+    member = data_dir.identity.member_id
+    wal, found = Wal.open(data_dir.wal_path)
+    with closing(wal), closing(StateMachine.open(data_dir.state_path)) as machine:
+        table = _table_after(machine.table, unapplied_entries(machine, found.base, found.entries) or ())
+        others = [one for one in table.members if member != one.ID]
+        await _check_gone(others, config, tls)
+        raft = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random())
+        record_term = await _term_of_record(table, config, data_dir.identity.cluster_id)
+        if record_term > raft.last_term:
+            log.warning(
+                "--force-new-cluster: another member has led term %d; if it has accepted writes, they are missing here",
+                record_term,
+            )
+        _append(wal, member, _changes(table, member), max(raft.term, record_term) + 1, data_dir.mark.run_id)
+        if others:
+            log.warning("--force-new-cluster: removed %s", ", ".join(map(_name_of, others)))
+    end_refusal(data_dir.path)
+    with disk_errors(f"cannot create {done}"):
+        done.touch()
+        sync_directory(data_dir.path)
+
+
+async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: int) -> int:
+    """Return the term in the tie-breaker's record; 0 if the cluster has no record, or if it cannot be read."""
+    named = table.tie_breaker
+    if named is None or not named.address:
+        return 0
+    record = open_record(named.address, cluster_id=cluster_id, record_id=named.id, credentials=Credentials.of(config))
+    try:
+        async with asyncio.timeout(READ_S):
+            return (await record.read()).term
+    except (Unavailable, TimeoutError) as error:
+        log.warning("--force-new-cluster: the tie-breaker record cannot be read: %s", str(error) or "no answer in time")
+        return 0
+    finally:
+        await record.close()
+
+
+def _table_after(table: MemberTable, entries: Sequence[Entry]) -> MemberTable:
+    changes = (entry.data for entry in entries if entry.kind is EntryKind.MEMBERSHIP and entry.data)
+    return reduce(after_change, changes, table)
+
+
+async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: ClientContext | None) -> None:
+    """Raises ConfigError if another member still answers."""
+    overrides = dial_overrides(config)
+    asked = {
+        f"{_name_of(member)} at {url}": dial_address_of(
+            url, overrides.get(member.name) or overrides.get(address_of(url))
+        )
+        for member in members
+        for url in member.peerURLs
+    }
+    answers = await ask_members(list(asked.values()), tls)
+    running = [name for name, answer in zip(asked, answers, strict=True) if not isinstance(answer, PeerError)]
+    if running:
+        raise ConfigError(
+            f"--force-new-cluster: still running: {', '.join(running)}; allowed when all other members are lost for good. Start without the flag, "
+            "or stop these members permanently"
+        )
+
+
+def _changes(table: MemberTable, member: NodeId) -> list[bytes]:
+    """Return the changes that make `member` a voter, and the only member in the member table."""
+    own = table.member(member)
+    if own is None:
+        raise ConfigError(
+            "--force-new-cluster: this member was removed from the cluster; allowed: the data of a member"
+        )
+    changes = [store_pb2.MemberChange(remove=one.ID) for one in table.members if member != one.ID]
+    if own.isLearner:
+        changes.append(store_pb2.MemberChange(promote=member))
+    # If the member table needs no change, an empty entry ends the joint configuration.
+    return [change.SerializeToString() for change in changes] or [b""]
+
+
+def _append(wal: Wal, member: NodeId, changes: list[bytes], term: int, mark: int) -> None:
+    """Append a marked NOOP and the membership entries in a new term, in which this member has voted for itself."""
+    alone = Membership(voters=frozenset({member}))
+    first = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(mark))
+    changed = enumerate(changes, first.index + 1)
+    entries = (first, *(Entry(index, term, EntryKind.MEMBERSHIP, change, alone) for index, change in changed))
+    hard_state = HardState(term, member, entries[-1].index)
+    wal.append([Save(SavedMark(0, entries[-1].index, term, hard_state), entries, hard_state)])
+    wal.sync()
+
+
+def _name_of(member: rpc_pb2.Member) -> str:
+    return member.name or f"{member.ID:x}"

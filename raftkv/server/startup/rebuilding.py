@@ -1,0 +1,339 @@
+"""A member whose data is damaged, outdated or missing returns as a new member, and copies the data from the others.
+
+    the start fails, or a peer refuses the data
+        │
+        ▼
+    ask the others for their members and history ─► they lack a write of this member, or have no quorum:
+        │                                           nothing changes, and the node stops with the error
+        │
+        ▼
+    one log entry removes the member, and adds a learner with a new ID at the same addresses
+        │
+        ▼
+    set the old data aside ─► start with an empty data directory ─► catch up ─► vote
+
+The member may have forgotten votes and entries, so its old ID must never take part again. A damaged member's
+acknowledgement does not count for committing the log entry that replaces this member. Every committed entry is
+therefore stored on a quorum that does not include the damaged member. While a damaged member is replaced, the cluster
+tolerates as many further failures as before.
+
+If the node crashes during the replacement, the next start finds the member's new ID in the member table, and continues
+with the next step. The new ID of a replaced member is computed from the old one (`state.machine.successors`). If the
+data directory does not even contain a member ID, the node searches the member table for its own peer URLs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from shlex import quote
+
+from raftkv.config import ServerConfig
+from raftkv.disk import PinnedDirectory
+from raftkv.errors import (
+    CorruptionError,
+    DataLostError,
+    DivergedError,
+    MemberRemovedError,
+    RaftkvError,
+    RequestError,
+    Unavailable,
+)
+from raftkv.lineage import Claim, conflict, contains_writes
+from raftkv.net.addresses import address_of, are_urls, dial_address
+from raftkv.net.listeners.tls import open_peer_tls
+from raftkv.node.members import STILL_RUNS, Members
+from raftkv.node.node import Node
+from raftkv.node.watchdogs import free_bytes
+from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
+from raftkv.raft.quorum import majority
+from raftkv.raft.types import NodeId
+from raftkv.server.membership import dial_overrides, peer_urls_of
+from raftkv.server.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
+from raftkv.server.startup.stored_data import StoredData, read_stored_data
+from raftkv.state.machine import MemberTable
+from raftkv.state.machine.alarms import Alarms
+from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
+from raftkv.storage import DataDir
+from raftkv.storage.peer_records import PeerUrls
+from raftkv.storage.set_aside import list_set_aside, set_aside
+from raftkv.transport.dialing import ClientContext
+from raftkv.transport.discovery import forward_change
+
+REPAIRABLE = (CorruptionError, DataLostError, MemberRemovedError)
+"""Errors after which a stopped member may be replaced by a new member, which copies the data from the others."""
+QUORUM_WAIT_S = 30.0
+"""Maximum time to wait for a quorum of the other members, which might still be starting."""
+TELL_AFTER_S = 2.0
+ASK_AGAIN_S = 0.5
+CHANGE_S = 5.0
+PROMOTE_AGAIN_S = 0.5
+LOOK_S = 1.0
+
+FREE_BYTES_MIN = 128 << 20
+"""Disk space for the log and the database of an empty member."""
+
+NO_ANSWER = "none of them answers"
+NO_LEADER = "they have no quorum"
+REMOVED = "it was removed from their cluster"
+AUTO_REBUILD_OFF = "--auto-rebuild is off"
+OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
+START_OTHERS = (
+    "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
+    "--force-new-cluster on the member with the last write, which raftkv data status shows"
+)
+ADVICE = {
+    NO_ANSWER: START_OTHERS,
+    NO_LEADER: START_OTHERS,
+    REMOVED: "run raftkv data set-aside --data-dir {data_dir} if it has data, and start it with --join",
+    STILL_RUNS: "allowed: a --name and peer URLs that no other node uses",
+    OTHER_HISTORY: (
+        "if their volumes were not mounted, mount them and restart these members. To continue with their data, run "
+        "raftkv data set-aside --data-dir {data_dir}. To continue with this data, stop them and use --force-new-cluster here"
+    ),
+}
+
+log = logging.getLogger("raftkv.server")
+
+
+async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
+    """Replace this member, whose node has stopped, by a new member without data. Returns the flags with which the new
+    member starts.
+
+    Args:
+        config: the flags of this member.
+        damage: the error that has stopped the node.
+
+    Raises:
+        RaftkvError: the other members cannot replace this member, so `damage` is raised again, and the data is
+            unchanged.
+        StorageError: the disk failed. The next start of the node continues the replacement.
+    """
+    peer_tls = open_peer_tls(config)
+    tls = None if peer_tls is None else peer_tls.client_context
+    with DataDir.locked(config.data_dir):
+        directory = PinnedDirectory(config.data_dir)
+        stored = read_stored_data(config.data_dir)
+        addresses = {*peer_addresses(config), *_addresses(config, stored.other_peer_urls(config.peer_urls))}
+        if isinstance(damage, DataLostError):
+            addresses.update(map(dial_address, damage.peer_urls))
+        if not addresses or config.force_new_cluster:
+            raise damage
+        if not config.auto_rebuild:
+            raise _with_advice(damage, AUTO_REBUILD_OFF, config.data_dir)
+        log.error("%s", damage)
+        member, roster = await _Replacement(config, stored, addresses, tls).find(damage)
+        directory.check()
+        kind = "damaged" if isinstance(damage, CorruptionError) else "outdated"
+        kept = set_aside(config.data_dir, kind=kind, reason=str(damage))
+        _warn_of_full_disk(config.data_dir)
+    log.warning(
+        "returns as the new member %x, and copies the data from the others%s",
+        member.ID,
+        f". The old data is kept in {kept}" if kept else "",
+    )
+    members = {config.name: tuple(member.peerURLs)}
+    for other in roster.table.members:
+        if other.ID != member.ID:
+            members[other.name if other.name and other.name not in members else f"{other.ID:x}"] = tuple(other.peerURLs)
+    return replace(
+        config,
+        has_data=False,
+        data_lost=str(damage),
+        force_new_cluster=False,
+        initial_cluster=members,
+        initial_cluster_state="existing",
+        initial_advertise_peer_urls=tuple(member.peerURLs),
+        peer_dial={name: address for name, address in config.peer_dial.items() if name in members},
+    )
+
+
+class _Replacement:
+    """Asks the leader to replace this member by a new member, unless that has already happened."""
+
+    def __init__(
+        self, config: ServerConfig, stored: StoredData, addresses: set[str], tls: ClientContext | None
+    ) -> None:
+        self._config = config
+        self._known = stored.identity
+        self._claim = stored.claim
+        self._addresses = addresses
+        self._tls = tls
+
+    async def find(self, damage: RaftkvError) -> tuple[rpc_pb2.Member, peer_pb2.Roster]:
+        """Return the new member that replaces this one, and the newest member table. Raises the exception `damage` if
+        the cluster does not replace the damaged member.
+        """
+        now = asyncio.get_running_loop().time
+        end, is_told = now() + QUORUM_WAIT_S, False
+        while True:
+            ours = await self._ask_for_rosters()
+            heirs = {address: one for address, one in ours.items() if self._continues(one, damage)}
+            if not heirs:
+                reason = self._why_no_heir(ours.values(), damage)
+            else:
+                roster = max(heirs.values(), key=freshness)
+                member = self._member_in(roster)
+                if member is not None and self._is_new(member):
+                    return member, roster
+                reason = REMOVED if member is None else await self._replace(member, roster.cluster_id, heirs)
+            if not reason:
+                continue
+            has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
+            if reason in (REMOVED, STILL_RUNS) or (reason == OTHER_HISTORY and has_conflict) or now() > end:
+                raise _with_advice(damage, reason, self._config.data_dir)
+            if not is_told and now() > end - QUORUM_WAIT_S + TELL_AFTER_S:
+                advice = _advice(reason, self._config.data_dir)
+                log.warning("waits up to %.0f s for the other members: %s; %s", end - now(), reason, advice)
+                is_told = True
+            await asyncio.sleep(ASK_AGAIN_S)
+
+    def _why_no_heir(self, rosters: Collection[peer_pb2.Roster], damage: RaftkvError) -> str:
+        if isinstance(damage, MemberRemovedError) and any(self._member_in(one) is None for one in rosters):
+            return REMOVED
+        if not rosters:
+            return NO_ANSWER
+        return OTHER_HISTORY if any(map(_serves, rosters)) else NO_LEADER
+
+    async def _ask_for_rosters(self) -> dict[str, peer_pb2.Roster]:
+        """Return the member tables of this member's cluster, by the address of the sender. All members in these tables
+        are asked, too, because a member that has joined later might be the leader.
+        """
+        rosters: dict[str, peer_pb2.Roster] = {}
+        asked: set[str] = set()
+        while addresses := sorted(self._addresses - asked):
+            asked.update(addresses)
+            for address, one in zip(addresses, await ask_members(addresses, self._tls), strict=True):
+                if isinstance(one, peer_pb2.Roster) and self._is_ours(one):
+                    rosters[address] = one
+                    members = [member for member in one.table.members if are_urls(member.peerURLs)]
+                    self._addresses.update(_addresses(self._config, peer_urls_of(members, self._config.peer_urls)))
+        return rosters
+
+    def _is_ours(self, roster: peer_pb2.Roster) -> bool:
+        if self._known is None or roster.cluster_id == self._known.cluster_id:
+            return bool(roster.cluster_id)
+        # This member has created a cluster without writes, and the ID of its former cluster does not follow from the flags.
+        is_empty = not (self._claim.has_writes or self._claim.write_index_max)
+        return is_empty and MemberTable.of(roster.table).has_had(self._known.member_id)
+
+    def _continues(self, roster: peer_pb2.Roster, damage: RaftkvError) -> bool:
+        """Whether the sender of `roster` has all writes of this member."""
+        other = Claim.of(roster.claim)
+        if not roster.HasField("claim"):  # An earlier release does not describe its log.
+            other = replace(other, commit_index=self._claim.commit_index)
+        return contains_writes(other, self._claim, needs_marks=isinstance(damage, DivergedError))
+
+    def _member_in(self, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
+        table = MemberTable.of(roster.table)
+        if self._known is not None:
+            return current_member(table, self._known.member_id)
+        return next((one for one in table.members if set(one.peerURLs) == set(self._config.peer_urls)), None)
+
+    def _is_new(self, member: rpc_pb2.Member) -> bool:
+        """Return whether `member` is a replacement that has never started."""
+        is_known = self._known is not None and member.ID == self._known.member_id
+        return member.isLearner and not member.name and not is_known
+
+    async def _replace(self, member: rpc_pb2.Member, cluster_id: int, addresses: Collection[str]) -> str:
+        """Ask the members at these addresses to replace this member. The request goes to all of them, because only the
+        leader can replace a member, and a damaged member does not know the leader. Returns the reason if this member
+        was not replaced; otherwise an empty string.
+        """
+        results = await asyncio.gather(*(self._ask(address, member, cluster_id) for address in addresses))
+        if not all(results):
+            return ""
+        return next((reason for reason in results if reason != NO_LEADER), NO_LEADER)
+
+    async def _ask(self, address: str, member: rpc_pb2.Member, cluster_id: int) -> str:
+        try:
+            await forward_change(address, cluster_id, rebuilding(member), timeout_s=CHANGE_S, tls=self._tls)
+        except Unavailable as error:
+            return str(error) if error.message.startswith("raftkv: ") else NO_LEADER
+        except RequestError as error:
+            return str(error)
+        return ""
+
+
+def _serves(roster: peer_pb2.Roster) -> bool:
+    return roster.claim.is_serving or not roster.HasField("claim")
+
+
+def _with_advice(damage: RaftkvError, reason: str, data_dir: Path) -> RaftkvError:
+    """Return `damage` with a longer text, which tells why this member cannot copy the data from the others, and what to
+    do.
+    """
+    if isinstance(damage, MemberRemovedError) and reason in (REMOVED, AUTO_REBUILD_OFF):
+        return damage  # Its own text says what to do.
+    return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {_advice(reason, data_dir)}")
+
+
+def _advice(reason: str, data_dir: Path) -> str:
+    return ADVICE.get(reason, "remove the member and add it anew").format(data_dir=quote(str(data_dir)))
+
+
+def _warn_of_full_disk(data_dir: Path) -> None:
+    kept = list_set_aside(data_dir)
+    if kept and free_bytes(data_dir) < kept[-1].bytes_on_disk + FREE_BYTES_MIN:
+        log.warning(
+            "the disk might have no room for the new copy of the data; if so, enlarge it, or move %s elsewhere",
+            kept[-1].path.parent,
+        )
+
+
+def _addresses(config: ServerConfig, urls: PeerUrls) -> list[str]:
+    overrides = dial_overrides(config)
+    return [
+        dial_address_of(url, overrides.get(name) or overrides.get(address_of(url)))
+        for name, known in urls.items()
+        for url in known
+    ]
+
+
+async def leave_when_outvoted(
+    node: Node, alarms: Callable[[], Alarms], connected: Callable[[], Collection[NodeId]]
+) -> None:
+    """Stop this node when the leader has found that this node's data differs from that of the other members.
+
+    Raises:
+        DataLostError: the data of a connected majority of the voters differs from this member's data.
+    """
+
+    def differs() -> bool:
+        others = node.raft.membership.voters.intersection(connected())
+        return is_outvoted(node.raft.node_id, others, alarms(), voters=len(node.raft.membership.voters))
+
+    while True:
+        if differs():
+            with suppress(RequestError):
+                # After a restart, this node might not have applied yet that the alarm has ended.
+                await node.read(lambda _: None, timeout_s=CHANGE_S)
+                if differs():
+                    raise DataLostError("the data of this member differs from that of the others")
+        await asyncio.sleep(LOOK_S)
+
+
+def is_outvoted(member: NodeId, others: Collection[NodeId], alarms: Alarms, *, voters: int) -> bool:
+    """Return whether `member` has the CORRUPT alarm, and a connected majority of the voters has no such alarm."""
+    suspects = {one.member for one in alarms if one.kind == rpc_pb2.CORRUPT and one.by_itself}
+    return member in suspects and len(set(others) - suspects) >= majority(voters)
+
+
+async def regain_vote(node: Node, members: Members) -> None:
+    """If this member has replaced a voter, make it a voter again as soon as it has caught up.
+
+    If the cluster has a setting for the number of voters, the leader decides who votes.
+    """
+    while has_lost_vote(MemberTable(tuple(node.members), node.removed), node.raft.node_id):
+        try:
+            if not await node.read(lambda machine: machine.settings.voters, timeout_s=CHANGE_S):
+                await members.change(store_pb2.MemberChange(promote=node.raft.node_id), timeout_s=CHANGE_S)
+                log.info("has caught up, and votes again")
+                return
+        except RequestError as error:
+            log.debug("cannot be promoted yet: %s", error)
+        await asyncio.sleep(PROMOTE_AGAIN_S)

@@ -1,0 +1,86 @@
+"""Which calls are processed together, and when."""
+
+from __future__ import annotations
+
+import asyncio
+
+from raftkv.errors import Code, InvalidArgument
+from raftkv.net.listeners.rpc import MethodCounts
+from raftkv.server.calls.call_groups import CallGroups, GroupHandler
+from raftkv.state.auth import NOBODY
+
+
+class FakeCall:
+    deadline = None
+    result = None
+
+    def answer(self, response):
+        self.result = response
+
+    def fail(self, error):
+        self.result = error
+
+    def flush(self):
+        """The result is already visible."""
+
+
+class Echo:
+    """A method that responds with its requests, at once or in the next iteration of the event loop."""
+
+    def __init__(self, *, at_once):
+        self.at_once = at_once
+        self.sizes = []
+        self.counts = MethodCounts()
+        handler = GroupHandler(prepare=lambda request: request, carry_out=self.carry_out)
+        self.groups = CallGroups(handler, self.counts, hold_s=lambda _: 1.0)
+
+    def carry_out(self, together, respond):
+        self.sizes.append(len(together.requests))
+        if self.at_once:
+            respond(together.requests)
+        else:
+            asyncio.get_running_loop().call_soon(respond, together.requests)
+
+    def call(self, count):
+        calls = [FakeCall() for _ in range(count)]
+        for number, call in enumerate(calls):
+            self.groups.add(b"%d" % number, 1, call, NOBODY)
+        return calls
+
+
+async def settled():
+    for _ in range(3):
+        await asyncio.sleep(0)
+
+
+async def test_the_next_call_of_a_lone_caller_is_processed_at_once():
+    echo = Echo(at_once=False)
+    echo.call(1)
+    await settled()
+
+    echo.call(1)
+
+    assert echo.sizes == [1, 1]
+
+
+async def test_calls_that_need_not_wait_for_their_result_are_grouped_after_a_lone_call():
+    echo = Echo(at_once=True)
+    echo.call(1)
+    await settled()
+
+    calls = echo.call(3)
+    await settled()
+
+    assert echo.sizes == [1, 3]
+    assert [call.result for call in calls] == [b"0", b"1", b"2"]
+
+
+async def test_grouped_and_refused_calls_are_counted():
+    echo = Echo(at_once=False)
+
+    echo.call(3)
+    echo.groups.refuse(FakeCall(), InvalidArgument("no key"))
+    await settled()
+
+    assert (echo.counts.started, echo.counts.received, echo.counts.sent) == (4, 4, 3)
+    assert echo.counts.handled == {Code.OK: 3, Code.INVALID_ARGUMENT: 1}

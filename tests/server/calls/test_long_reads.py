@@ -1,0 +1,98 @@
+"""The limit of simultaneous long reads, and callers that give up while they wait."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftkv.errors import ResourceExhausted
+from raftkv.server.calls.long_reads import UNTAKEN_BYTES_MAX, LongReadLimit, let_writes_pass
+from tests.node.support import settled
+from tests.support import moved_clock
+
+
+async def test_long_reads_run_in_order_and_in_limited_number() -> None:
+    turns = LongReadLimit(at_once=2)
+    begun: list[int] = []
+    ends = [asyncio.Event() for _ in range(4)]
+
+    async def work(number: int) -> None:
+        with turns.turn(10.0) as turn:
+            await turn.come()
+            begun.append(number)
+            await ends[number].wait()
+
+    working = [asyncio.create_task(work(number)) for number in range(4)]
+    await settled()
+    assert begun == [0, 1]
+    ends[1].set()
+    await settled()
+    assert begun == [0, 1, 2]
+
+    for end in ends:
+        end.set()
+    await asyncio.gather(*working)
+    assert begun == [0, 1, 2, 3]
+
+
+async def test_a_long_read_that_waited_too_long_is_refused() -> None:
+    turns = LongReadLimit(at_once=1)
+    with turns.turn(10.0) as first:
+        await first.come()
+        with turns.turn(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
+            await late.come()
+
+    with turns.turn(10.0) as next_one:
+        await next_one.come()
+        await next_one.come()  # Its turn has already come.
+
+
+async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    pass_time = moved_clock(monkeypatch)
+    turns = LongReadLimit(at_once=1)
+    with turns.turn(3600.0) as first:
+        await first.come()
+        with turns.turn(1200.0) as late:
+            coming = asyncio.create_task(late.come())
+            await settled()
+            pass_time(500.0)
+            await settled()
+            assert not coming.done()
+
+            pass_time(100.0)
+
+            with pytest.raises(ResourceExhausted, match="too many requests"):
+                await coming
+            assert 0 < late.left_s <= 600
+
+
+async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
+    untaken = [UNTAKEN_BYTES_MAX + 1]
+    turns = LongReadLimit(lambda: untaken[0], at_once=1)
+    with turns.turn(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
+        await late.come()
+    with turns.turn(10.0) as turn:
+        coming = asyncio.create_task(turn.come())
+        await settled()
+        assert not coming.done()
+
+        untaken[0] = 0
+
+        await coming
+
+
+async def test_a_reader_of_large_pages_pauses_only_while_clients_write(monkeypatch: pytest.MonkeyPatch) -> None:
+    pass_time = moved_clock(monkeypatch)
+    node: Any = SimpleNamespace(proposals_pending=0)
+    await asyncio.wait_for(let_writes_pass(node, 3600.0), 10.0)
+
+    node.proposals_pending = 1
+    pausing = asyncio.create_task(let_writes_pass(node, 0.03))
+    await settled()
+    assert not pausing.done()
+
+    pass_time(0.04)
+    await asyncio.wait_for(pausing, 10.0)

@@ -1,0 +1,54 @@
+"""Only requests that are serializable as a whole are answered without a quorum."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from raftkv.errors import DeadlineExceeded
+from raftkv.pb import rpc_pb2 as rpc
+from raftkv.server.calls.limits import Limits
+from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.services.kv import KvService
+from tests.node.support import TIMEOUT_S, member
+from tests.server.gates import by_nobody
+
+LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30)
+COMPARE = rpc.Compare(key=b"key", target=rpc.Compare.CREATE, result=rpc.Compare.EQUAL, create_revision=0)
+
+
+@pytest.fixture
+async def kv(tmp_path: Path) -> AsyncIterator[KvService]:
+    """One node of three, without a connection to the others."""
+    async with member(tmp_path, voters=(1, 2, 3)) as this:
+        yield KvService(this.node, LIMITS, LongReadLimit())
+
+
+def of_range(*, serializable: bool) -> rpc.RequestOp:
+    return rpc.RequestOp(request_range=rpc.RangeRequest(key=b"key", serializable=serializable))
+
+
+async def test_a_txn_of_serializable_ranges_needs_no_quorum(kv: KvService) -> None:
+    local = of_range(serializable=True)
+
+    request = rpc.TxnRequest(compare=[COMPARE], success=[local, local], failure=[local])
+    answer = rpc.TxnResponse.FromString(await kv.txn(request, by_nobody(TIMEOUT_S)))
+
+    assert answer.succeeded
+    assert [one.response_range.count for one in answer.responses] == [0, 0]
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        rpc.TxnRequest(success=[of_range(serializable=True), of_range(serializable=False)]),
+        rpc.TxnRequest(success=[of_range(serializable=True)], failure=[of_range(serializable=False)]),
+        rpc.TxnRequest(compare=[COMPARE]),
+    ],
+    ids=["one range is not", "one on the other branch is not", "compares alone"],
+)
+async def test_a_txn_with_a_linearizable_range_needs_a_quorum(kv: KvService, request_: rpc.TxnRequest) -> None:
+    with pytest.raises(DeadlineExceeded):
+        await kv.txn(request_, by_nobody(0.05))

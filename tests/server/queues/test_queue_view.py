@@ -1,0 +1,128 @@
+"""The calls that wait in one queue share a watch, and each is woken when it may be next or has lost its key."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftkv.errors import Unavailable
+from raftkv.pb import key_queue_requests as requests
+from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.server.queues.queue_view import QueueView
+
+PREFIX = b"lock/"
+
+
+def key(lease: int) -> bytes:
+    return requests.key_of(PREFIX, lease)
+
+
+class Queue:
+    """A queue with changes that a test makes. Each member is named by its lease, which is also its create revision."""
+
+    def __init__(self, *members: int, revision: int = 100) -> None:
+        self.members = [SimpleNamespace(key=key(one), create_revision=one) for one in members]
+        self.revision = revision
+        self.watches: list[rpc_pb2.WatchCreateRequest] = []
+        self.changes: asyncio.Queue[rpc_pb2.WatchResponse | Exception] = asyncio.Queue()
+
+    async def read(self) -> tuple[int, list[Any]]:
+        return self.revision, self.members
+
+    def watch(self, request: rpc_pb2.WatchCreateRequest) -> Any:
+        self.watches.append(request)
+        return self
+
+    async def __aenter__(self) -> Queue:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def next(self) -> rpc_pb2.WatchResponse:
+        change = await self.changes.get()
+        if isinstance(change, Exception):
+            raise change
+        return change
+
+    def delete(self, *leases: int) -> None:
+        self.revision += 1
+        gone = [mvcc_pb2.KeyValue(key=key(one), mod_revision=self.revision) for one in leases]
+        events = [mvcc_pb2.Event(type=mvcc_pb2.Event.DELETE, kv=one) for one in gone]
+        self.changes.put_nowait(rpc_pb2.WatchResponse(events=events))
+
+
+@pytest.fixture
+async def queue() -> Queue:
+    return Queue(1, 2, 3, 4)
+
+
+@pytest.fixture
+async def view(queue: Queue) -> AsyncIterator[QueueView]:
+    view = QueueView(PREFIX, queue.read, queue.watch)
+    yield view
+    view.close()
+
+
+async def wait_for_each(view: QueueView, *leases: int) -> dict[int, asyncio.Task[None]]:
+    waiting = {one: asyncio.create_task(view.wait(key(one), one, 100)) for one in leases}
+    await settled()
+    return waiting
+
+
+async def settled() -> None:
+    for _ in range(20):
+        await asyncio.sleep(0)
+
+
+async def test_only_the_next_member_is_woken_and_all_share_one_watch(queue: Queue, view: QueueView) -> None:
+    waiting = await wait_for_each(view, 2, 3, 4)
+
+    queue.delete(1)
+    await asyncio.wait_for(waiting[2], 10)
+    await settled()
+
+    assert not waiting[3].done()
+    assert not waiting[4].done()
+    assert [one.start_revision for one in queue.watches] == [101]
+
+
+async def test_a_member_whose_key_is_gone_is_woken(queue: Queue, view: QueueView) -> None:
+    waiting = await wait_for_each(view, 2, 3)
+
+    queue.delete(3)
+
+    await asyncio.wait_for(waiting[3], 10)
+    assert not waiting[2].done()
+
+
+async def test_a_change_before_the_wait_is_not_missed(queue: Queue, view: QueueView) -> None:
+    await wait_for_each(view, 4)
+    queue.delete(1, 3)
+    await settled()
+
+    for lease in (2, 3):  # The first member, and one without a key.
+        await asyncio.wait_for(view.wait(key(lease), lease, 100), 10)
+
+
+async def test_all_are_woken_when_the_queue_cannot_be_watched(queue: Queue, view: QueueView) -> None:
+    waiting = await wait_for_each(view, 2, 3)
+
+    queue.changes.put_nowait(Unavailable("no leader"))
+
+    await asyncio.wait_for(asyncio.gather(*waiting.values()), 10)
+    assert view.has_ended
+
+
+async def test_the_queue_is_read_again_after_a_compaction(queue: Queue, view: QueueView) -> None:
+    waiting = await wait_for_each(view, 2, 3)
+    queue.members, queue.revision = queue.members[2:], 200
+
+    queue.changes.put_nowait(rpc_pb2.WatchResponse(canceled=True, compact_revision=150))
+
+    await asyncio.wait_for(asyncio.gather(*waiting.values()), 10)  # One lost its key, and the other is the first.
+    assert [one.start_revision for one in queue.watches] == [101, 201]

@@ -1,0 +1,157 @@
+"""A node without data looks for its cluster at the tie-breaker's address before it creates the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import raftkv
+from raftkv.config import ServerConfig
+from raftkv.errors import DataLostError
+from raftkv.node.tie_breaker import TieBreakerRecord
+from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
+from raftkv.server.startup.earlier_cluster import wait_for_earlier_cluster
+from raftkv.server.tie_breakers import Credentials, open_record
+from raftkv.transport.discovery import ask_for_roster
+from tests.server.process import Servers, Serving, servers_in, wait_until
+from tests.support import free_port
+
+WAIT_S = 30.0
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> ServerConfig:
+    """The flags of the first member of a cluster, whose tie-breaker is in a directory."""
+    return ServerConfig(
+        name="n1",
+        data_dir=tmp_path / "n1",
+        listen_peer_urls=(f"http://127.0.0.1:{free_port()}",),
+        tie_breaker=f"file://{tmp_path}/ties",
+    )
+
+
+async def create_record(config: ServerConfig) -> None:
+    Path(config.tie_breaker.removeprefix("file://")).mkdir()
+    record = open_record(config.tie_breaker, cluster_id=config.cluster_id, record_id=1, credentials=Credentials())
+    await record.create(TieBreakerRecord(1))
+    await record.close()
+
+
+async def waiting(config: ServerConfig) -> tuple[asyncio.Task[None], str]:
+    """Start the check, and return it with the reason why it waits."""
+    reasons = asyncio.Queue[str]()
+    check = asyncio.create_task(wait_for_earlier_cluster(config, reasons.put_nowait))
+    async with asyncio.timeout(WAIT_S):
+        return check, await reasons.get()
+
+
+async def test_a_new_cluster_beside_the_records_of_other_clusters_does_not_wait(
+    config: ServerConfig, tmp_path: Path
+) -> None:
+    (tmp_path / "ties" / "7-1").mkdir(parents=True)
+
+    await wait_for_earlier_cluster(config, pytest.fail)
+
+
+async def test_a_node_does_not_create_a_cluster_that_has_a_record_until_the_record_is_deleted(
+    config: ServerConfig, tmp_path: Path
+) -> None:
+    await create_record(config)
+    check, reason = await waiting(config)
+    assert f"its cluster exists already, with the tie-breaker record {config.tie_breaker}/" in reason
+
+    shutil.rmtree(next((tmp_path / "ties").iterdir()))
+
+    async with asyncio.timeout(WAIT_S):
+        await check
+
+
+async def test_a_node_waits_while_the_tie_breaker_cannot_be_read(config: ServerConfig, tmp_path: Path) -> None:
+    """After a power cut, the file server may start later than the node."""
+    check, reason = await waiting(config)
+    assert f"--tie-breaker cannot be read: {tmp_path}/ties: No such file or directory" in reason
+
+    (tmp_path / "ties").mkdir()
+
+    async with asyncio.timeout(WAIT_S):
+        await check
+
+
+async def test_one_of_several_first_members_does_not_wait_for_the_tie_breaker(config: ServerConfig) -> None:
+    """It cannot create the cluster without a majority of them."""
+    members = {"n1": config.listen_peer_urls, "n2": (f"http://127.0.0.1:{free_port()}",)}
+
+    await wait_for_earlier_cluster(replace(config, initial_cluster=members), pytest.fail)
+
+
+async def test_a_waiting_node_learns_from_a_running_member_that_it_has_lost_its_data(config: ServerConfig) -> None:
+    await create_record(config)
+    check, _ = await waiting(config)
+    other = rpc_pb2.Member(ID=2, peerURLs=["http://10.0.0.2:2380"])
+    table = store_pb2.MemberTable(members=[*config.initial_members(), other])
+
+    await ask_for_roster(
+        config.peer_urls[0].removeprefix("http://"), peer_pb2.Roster(cluster_id=config.cluster_id, table=table)
+    )
+
+    with pytest.raises(DataLostError) as lost:
+        async with asyncio.timeout(WAIT_S):
+            await check
+    assert lost.value.peer_urls == ["http://10.0.0.2:2380"]
+
+
+def shown(node: Serving) -> dict[str, Any]:
+    """The output of `raftkv tie-breaker show`."""
+    command = [sys.executable, "-m", "raftkv", "--endpoints", node.endpoint, "tie-breaker", "show", "-w", "json"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return json.loads(done.stdout or '{"successors": []}')
+
+
+@pytest.fixture
+def servers(tmp_path: Path):
+    with servers_in(tmp_path) as started:
+        yield started
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_listed", [False, True], ids=["--voters and --join", "--initial-cluster"])
+def test_after_a_power_cut_a_member_without_data_waits_for_the_other_one(
+    servers: Servers, tmp_path: Path, is_listed: bool
+) -> None:
+    """It served an empty store, and the writes that it accepted were lost when the other member returned."""
+    (tmp_path / "ties").mkdir()
+    ports = {name: servers.ports(2) for name in ("n1", "n2")}
+    members = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
+    flags = {"n1": ("--voters", "2"), "n2": ("--join", f"http://127.0.0.1:{ports['n1'][0]}")}
+
+    def start(name: str) -> Serving:
+        client, peer = ports[name]
+        return servers.run(
+            *("--name", name, "--tie-breaker", f"file://{tmp_path}/ties"),
+            *(("--initial-cluster", members) if is_listed else flags[name]),
+            *("--listen-client-urls", f"http://127.0.0.1:{client}", "--listen-peer-urls", f"http://127.0.0.1:{peer}"),
+            *("--data-dir", str(tmp_path / name)),
+        )
+
+    running = [start(name) for name in ports]
+    with raftkv.connect([one.endpoint for one in running], timeout=WAIT_S) as kv:
+        wait_until(lambda: shown(running[0])["successors"] == ["n1", "n2"])
+        kv.put("k", "v")
+    for one in running:
+        one.kill()
+    shutil.rmtree(tmp_path / "n1")
+
+    first = start("n1")
+    assert "its cluster exists already" in first.wait_for("has no data")
+    start("n2").ready()
+
+    with raftkv.connect(first.ready().endpoint, timeout=WAIT_S) as kv:
+        assert kv.get("k").text == "v"
