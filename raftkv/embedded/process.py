@@ -34,7 +34,7 @@ from raftkv.embedded.directory import Home, Settings
 from raftkv.errors import ConfigError, RaftkvError, RequestError
 from raftkv.net.addresses import host_of, port_of, url_of
 from raftkv.node import Node
-from raftkv.node.transfer import step_down
+from raftkv.node.membership.transfer import step_down
 from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
 from raftkv.server import Server

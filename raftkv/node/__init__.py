@@ -23,32 +23,16 @@ These modules run the Raft core:
 - `early_acks.py` acknowledges simple puts before they are applied.
 - `ports.py` defines the interfaces of log, transport and applier, which the simulator implements differently.
 
-These modules handle the requests of clients:
+`requests/` handles the requests of clients, `membership/` changes the members, and `health/` notices failures. The
+other modules each have one duty:
 
-- `requests.py` keeps commands and reads until they have a response. During an election, requests wait. While the node
-  is cut off from the cluster, requests are refused.
-- `reply.py` passes a result to a function, so that no asyncio task has to wait for it.
-- `proposals.py` proposes commands in batches, and ensures that each command is applied at most once.
-- `reads.py` handles linearizable reads.
-- `retry_timer.py` decides when to repeat requests, and `deadlines.py` decides when they expire.
-- `leader_waiters.py` lets callers wait for a change of the leader.
 - `hashes.py` computes hashes of the whole state.
-
-These modules manage the cluster:
-
-- `members.py` changes the membership, and `pending_members.py` records members that are being added.
-- `voter_keeper.py` replaces failed voters by learners. `spares.py` decides which members to replace, and
-  `voter_watch.py` measures how long members have not answered.
-- `transfer.py` transfers leadership, on request or before a node stops.
-- `fast_failover.py` starts an election soon after the leader's process has died.
 - `tie_breaker.py` sends requests to the record that lets half of the voters continue.
 - `snapshots.py` sends snapshots to followers that are too far behind.
 - `compaction.py` decides how much of the log to keep.
 - `commit_notifier.py` sends new commit indexes to the followers.
 - `lease_clock.py` writes the elapsed time into the log, because leases depend on it.
-- `health.py` and `watchdogs.py` decide whether this node is healthy enough to lead.
 - `recovery.py` creates the Raft core from the data that a crash has left on disk.
-- `flight_record.py` records elections and failures, for `raftkv why`.
 
 Not implemented: continuing with a full disk. A node stops when a write to its disk fails, and the other nodes continue
 without it.

@@ -33,7 +33,7 @@ from dataclasses import dataclass, field
 from itertools import starmap
 from typing import Final
 
-from raftkv.node.proposals import batch_head
+from raftkv.node.requests.proposals import batch_head
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.state.machine import AppliedBatch, StateMachine

@@ -49,22 +49,22 @@ from raftkv.node.events import (
     Saved,
     TieBreakerRead,
 )
-from raftkv.node.fast_failover import FastFailover
-from raftkv.node.flight_record import FlightRecord
 from raftkv.node.hashes import Hashes
-from raftkv.node.health import Health
+from raftkv.node.health.fast_failover import FastFailover
+from raftkv.node.health.flight_record import FlightRecord
+from raftkv.node.health.health import Health
+from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.inbox import Inbox
-from raftkv.node.leader_waiters import LeaderWaiters
 from raftkv.node.lease_clock import LeaseClock
-from raftkv.node.pending_members import PendingMembers
+from raftkv.node.membership.pending_members import PendingMembers
 from raftkv.node.ports import ApplierPort, LogPort, TransportPort
-from raftkv.node.reply import Reply
-from raftkv.node.requests import Requests
+from raftkv.node.requests.leader_waiters import LeaderWaiters
+from raftkv.node.requests.reply import Reply
+from raftkv.node.requests.requests import Requests
 from raftkv.node.saves import SaveQueue
 from raftkv.node.snapshots import SnapshotSender
 from raftkv.node.ticker import Elapsed, Ticker
 from raftkv.node.tie_breaker import TieBreaker, TieBreakerPort
-from raftkv.node.watchdogs import HealthMonitor
 from raftkv.pb import rpc_pb2
 from raftkv.raft import LogConflictError, LogLostError, MembershipChange, Raft, Ready, RoleName
 from raftkv.raft.messages import InstallSnapshot

@@ -17,10 +17,10 @@ from typing import Any
 
 from raftkv.errors import RaftkvError, RequestError, ResourceExhausted, StorageError
 from raftkv.node.events import Failed
-from raftkv.node.flight_record import FlightRecord
+from raftkv.node.health.flight_record import FlightRecord
+from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.inbox import Inbox
 from raftkv.node.ports import ApplierPort, TransportPort
-from raftkv.node.watchdogs import free_bytes
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId, SnapshotMeta

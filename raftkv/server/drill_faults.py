@@ -19,8 +19,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from raftkv.errors import PeerError
+from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.ports import TransportPort
-from raftkv.node.watchdogs import free_bytes
 from raftkv.pb import rpc_pb2
 from raftkv.pb.drill_pb2 import Fault
 from raftkv.raft.messages import InstallSnapshot, Message

@@ -1,5 +1,5 @@
 """Connects the Raft node, the transport and the data directory, which all take part in membership changes.
-`raftkv.node.members` has the rules for adding, removing and promoting members.
+`raftkv.node.membership.members` has the rules for adding, removing and promoting members.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftkv.net.addresses import address_of
 from raftkv.node import Node
 from raftkv.node.events import Failed
 from raftkv.node.inbox import Inbox
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
 from raftkv.node.node import ADD_ANEW
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId

@@ -29,13 +29,14 @@ from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
 from raftkv.net.listeners.tls import Tls, open_peer_tls, open_tls
-from raftkv.node import Applier, Node, NodeConfig, flight_record, recover_raft
+from raftkv.node import Applier, Node, NodeConfig, recover_raft
 from raftkv.node.events import Failed
-from raftkv.node.health import Watchdogs
+from raftkv.node.health import flight_record
+from raftkv.node.health.health import Watchdogs
+from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor
+from raftkv.node.membership.transfer import step_down
+from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.node.snapshots import empty_directory
-from raftkv.node.transfer import step_down
-from raftkv.node.voter_keeper import VoterKeeper
-from raftkv.node.watchdogs import DiskSpace, HealthMonitor
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.raft.types import NodeId

@@ -12,7 +12,7 @@ from raftkv.config import ServerConfig
 from raftkv.net.listeners.exchange import Answer
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.node import Node
-from raftkv.node.voter_watch import VoterWatch
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.services.watch import WatchService

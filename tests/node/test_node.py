@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from raftkv.errors import DeadlineExceeded, InvalidArgument, Outcome, RequestError, Unavailable
-from raftkv.node.requests import CONTEXT_BITS
-from raftkv.node.transfer import hand_over
+from raftkv.node.membership.transfer import hand_over
+from raftkv.node.requests.requests import CONTEXT_BITS
 from raftkv.raft import (
     AppendRequest,
     HeartbeatRequest,

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.errors import Outcome, Unavailable
-from raftkv.node.transfer import hand_over, step_down
+from raftkv.node.membership.transfer import hand_over, step_down
 from raftkv.raft import (
     AppendRequest,
     AppendResponse,

@@ -23,9 +23,9 @@ from raftkv.errors import (
     ResourceExhausted,
     Unavailable,
 )
-from raftkv.node.flight_record import FlightRecord
+from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.inbox import Inbox
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
 from raftkv.node.snapshots import SnapshotSender, empty_directory
 from raftkv.pb import store_pb2
 from raftkv.raft import (

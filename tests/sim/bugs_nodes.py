@@ -9,12 +9,13 @@ from dataclasses import replace
 from typing import Any
 
 from raftkv.errors import TIMED_OUT, Outcome, Unavailable
-from raftkv.node import recovery, requests
+from raftkv.node import recovery
 from raftkv.node.compaction import LogRetention
 from raftkv.node.early_acks import PutForecast
 from raftkv.node.node import Node
-from raftkv.node.proposals import Batch, Proposals
-from raftkv.node.reads import Reads
+from raftkv.node.requests import requests
+from raftkv.node.requests.proposals import Batch, Proposals
+from raftkv.node.requests.reads import Reads
 from raftkv.node.saves import SaveQueue
 from raftkv.pb import store_pb2
 from raftkv.state.machine import StateMachine, application, snapshot, state_machine

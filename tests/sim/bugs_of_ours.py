@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftkv.node import spares
+from raftkv.node.membership import spares
 from raftkv.node.recovery import recover_raft
 from raftkv.raft import Membership, Raft, Save, SavedMark, SnapshotMeta
 from tests.sim.planting import Planter, bug

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from raftkv.node import reads
-from raftkv.node.reads import Reads
+from raftkv.node.requests import reads
+from raftkv.node.requests.reads import Reads
 from raftkv.raft import (
     Membership,
     MembershipChange,

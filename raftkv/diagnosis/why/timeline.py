@@ -38,7 +38,7 @@ READER = ""
 @dataclass(frozen=True, slots=True)
 class Event:
     """One event in a node's flight record. `at` is the time according to the node's own clock. The other fields of an
-    event are described in `raftkv.node.flight_record`.
+    event are described in `raftkv.node.health.flight_record`.
     """
 
     node: str

@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterator
 from raftkv.config import REPLACE_AFTER_S
 from raftkv.errors import RequestError
 from raftkv.node import Node
-from raftkv.node.health import Severity
-from raftkv.node.voter_watch import VoterWatch
+from raftkv.node.health.health import Severity
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId

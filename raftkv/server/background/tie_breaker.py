@@ -15,7 +15,7 @@ from typing import Final
 from raftkv.errors import ConfigError, DataLostError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
 from raftkv.net.listeners.call import Call
 from raftkv.node import Node
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
 from raftkv.node.tie_breaker import TieBreakerPort, TieBreakerRecord
 from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft import RoleName

@@ -17,7 +17,7 @@ from raftkv import wire
 from raftkv.errors import STOPPED, InvalidArgument, Outcome, RequestError, Unavailable
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
-from raftkv.node.proposals import BATCH_COMMANDS_MAX
+from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
 from raftkv.server.audit import AuditLog

@@ -11,7 +11,7 @@ from raftkv.config import parse_url
 from raftkv.errors import BAD_MEMBER_URLS, ConfigError, DeadlineExceeded, InvalidArgument, Unavailable
 from raftkv.net.addresses import has_wildcard, host_of
 from raftkv.node import Node
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context

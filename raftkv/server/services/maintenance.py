@@ -17,8 +17,8 @@ from raftkv.errors import (
     InvalidArgument,
 )
 from raftkv.node import Node
-from raftkv.node.transfer import hand_over, move_leader
-from raftkv.node.watchdogs import free_bytes
+from raftkv.node.health.watchdogs import free_bytes
+from raftkv.node.membership.transfer import hand_over, move_leader
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator, Mapping
 from raftkv.config import ServerConfig
 from raftkv.durations import Durations
 from raftkv.node import Node
-from raftkv.node.spares import Exchange
+from raftkv.node.membership.spares import Exchange
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.node.tie_breaker import TieBreakerRecord
-from raftkv.node.voter_watch import VoterWatch
 from raftkv.pb import paths, report_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId

@@ -24,7 +24,7 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.node import Node
-from raftkv.node.watchdogs import free_bytes
+from raftkv.node.health.watchdogs import free_bytes
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NO_NODE
 from raftkv.state.machine import PreparedSnapshot

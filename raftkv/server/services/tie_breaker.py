@@ -14,7 +14,7 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.node import Node
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
 from raftkv.pb import paths, store_pb2
 from raftkv.pb.settings_pb2 import TieBreakerRequest, TieBreakerResponse
 from raftkv.raft.types import NodeId

@@ -46,9 +46,9 @@ from raftkv.errors import (
 from raftkv.lineage import Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
 from raftkv.net.listeners.tls import open_peer_tls
-from raftkv.node.members import STILL_RUNS, Members
+from raftkv.node.health.watchdogs import free_bytes
+from raftkv.node.membership.members import STILL_RUNS, Members
 from raftkv.node.node import Node
-from raftkv.node.watchdogs import free_bytes
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId

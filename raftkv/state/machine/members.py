@@ -5,7 +5,7 @@ IDs of removed members are kept forever (8 bytes each), so that a removed member
 ID is used twice.
 
 This module does not decide which members vote (`raftkv.raft`), or whether a membership change is safe
-(`raftkv.node.members`).
+(`raftkv.node.membership.members`).
 """
 
 from __future__ import annotations

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftkv.node.health import Severity
-from raftkv.node.voter_watch import VoterWatch
+from raftkv.node.health.health import Severity
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb import rpc_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.server.background.space import DEACTIVATE, SpaceAlarm

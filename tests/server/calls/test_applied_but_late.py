@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftkv.errors import Code, Outcome, RequestError
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit

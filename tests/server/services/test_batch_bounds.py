@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.client import limits as of_clients
 from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, Code, ConfigError, InvalidArgument, Outcome
-from raftkv.node.proposals import BATCH_COMMANDS_MAX
+from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.server.calls.limits import Limits

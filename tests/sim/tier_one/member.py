@@ -12,11 +12,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from raftkv.node.proposals import Proposals, Submission
-from raftkv.node.reads import Read, Reads
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.node.recovery import recover_raft
-from raftkv.node.retry_timer import RetryTimer
-from raftkv.node.voter_watch import VoterWatch
+from raftkv.node.requests.proposals import Proposals, Submission
+from raftkv.node.requests.reads import Read, Reads
+from raftkv.node.requests.retry_timer import RetryTimer
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import (
     NO_NODE,

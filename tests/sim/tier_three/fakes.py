@@ -17,7 +17,7 @@ from raftkv.cli.serve import join, node_process
 from raftkv.errors import Unavailable
 from raftkv.net.listeners import listener
 from raftkv.node import ApplyQueue
-from raftkv.node.flight_record import FlightRecord
+from raftkv.node.health.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server import Answers, server
 from raftkv.server.background import tie_breaker

@@ -13,11 +13,11 @@ from typing import Any
 from raftkv.errors import LEADER_CHANGED, MemberRemovedError, Outcome, StorageError, Unavailable
 from raftkv.node import ApplyQueue, Node, NodeConfig, recover_raft
 from raftkv.node.events import Failed
-from raftkv.node.health import Watchdogs
-from raftkv.node.members import Members
+from raftkv.node.health.health import Watchdogs
+from raftkv.node.health.watchdogs import HealthMonitor
+from raftkv.node.membership.members import Members
+from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.node.snapshots import empty_directory
-from raftkv.node.voter_keeper import VoterKeeper
-from raftkv.node.watchdogs import HealthMonitor
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import InstallSnapshot, Membership, MembershipChange, MembershipChangeRefused, Message, RaftConfig

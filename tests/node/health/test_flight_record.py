@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftkv.node.flight_record import BURST, PAUSE_MAX_S, QUIET_S, FlightRecord, head_of
+from raftkv.node.health.flight_record import BURST, PAUSE_MAX_S, QUIET_S, FlightRecord, head_of
 from raftkv.raft import HeartbeatRequest, RoleName, SoftState
 from raftkv.raft.trace import Campaigned, Cause, Loss, Obstacle, Refusal, SteppedDown, TieRemains, VoteAnswered
 from tests.node.support import new_raft

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
-from raftkv.node.fast_failover import TRIES_MAX, TURN_S, FastFailover
+from raftkv.node.health.fast_failover import TRIES_MAX, TURN_S, FastFailover
 from raftkv.node.inbox import Inbox
 from raftkv.raft import HeartbeatRequest, PreVoteRequest, PreVoteResponse, RoleName
 from tests.node.support import new_raft

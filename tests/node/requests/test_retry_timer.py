@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftkv.node.retry_timer import RetryTimer
+from raftkv.node.requests.retry_timer import RetryTimer
 
 
 def waits(timer: RetryTimer, count: int) -> list[int]:

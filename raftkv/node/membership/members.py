@@ -34,8 +34,8 @@ from raftkv.errors import (
     Unimplemented,
 )
 from raftkv.net.addresses import are_urls
+from raftkv.node.membership.transfer import move_leader
 from raftkv.node.node import Node
-from raftkv.node.transfer import move_leader
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import MembershipChange, MembershipChangeRefused, NotLeader, RoleName
 from raftkv.raft.errors import LearnerNotReady

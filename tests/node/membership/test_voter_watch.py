@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.node.spares import SETTLE_S
-from raftkv.node.voter_watch import VoterWatch
+from raftkv.node.membership.spares import SETTLE_S
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
 from tests.raft.cluster import Group, change, cluster, voters
 

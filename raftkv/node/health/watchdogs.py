@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from raftkv.node.health import Health, HealthJudge, HealthSample, Severity, Watchdogs
+from raftkv.node.health.health import Health, HealthJudge, HealthSample, Severity, Watchdogs
 from raftkv.raft import Raft
 
 LOOK_S = 1.0

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from raftkv.node.deadlines import Deadlines
+from raftkv.node.requests.deadlines import Deadlines
 
 YEAR_S = 365 * 24 * 3600.0
 

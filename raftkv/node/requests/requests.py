@@ -24,12 +24,12 @@ from raftkv.errors import (
     ResourceExhausted,
     Unavailable,
 )
-from raftkv.node.deadlines import Deadlines
 from raftkv.node.ports import ApplierPort
-from raftkv.node.proposals import Proposals, Submission
-from raftkv.node.reads import Read, Reads, run_jobs
-from raftkv.node.reply import Reply
-from raftkv.node.retry_timer import RetryTimer
+from raftkv.node.requests.deadlines import Deadlines
+from raftkv.node.requests.proposals import Proposals, Submission
+from raftkv.node.requests.reads import Read, Reads, run_jobs
+from raftkv.node.requests.reply import Reply
+from raftkv.node.requests.retry_timer import RetryTimer
 from raftkv.raft import ProposalDropped, Raft, ReadState, RoleName
 from raftkv.raft.types import NO_NODE
 from raftkv.state.auth import Caller

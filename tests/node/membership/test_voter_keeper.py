@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
-from raftkv.node.voter_keeper import VoterKeeper
+from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.pb.settings_pb2 import ClusterSettings
 from tests.raft.cluster import cluster, voters
 from tests.support import eventually

@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from raftkv.errors import RequestError
-from raftkv.node.members import Members
+from raftkv.node.membership.members import Members
+from raftkv.node.membership.spares import Exchange, enlarges_quorum
+from raftkv.node.membership.voter_watch import PROBATION_S, VoterWatch
 from raftkv.node.node import Node
-from raftkv.node.spares import Exchange, enlarges_quorum
-from raftkv.node.voter_watch import PROBATION_S, VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import NodeId
 

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.message import DecodeError, EncodeError
 
 from raftkv.errors import Compacted, Outcome, ResourceExhausted, Unavailable
-from raftkv.node.reads import JOB_WEIGHT_MAX, ROUNDS_IN_FLIGHT_MAX, Read, Reads, deliver, run_jobs
+from raftkv.node.requests.reads import JOB_WEIGHT_MAX, ROUNDS_IN_FLIGHT_MAX, Read, Reads, deliver, run_jobs
 
 
 def read(result: Any = None) -> Read:

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from raftkv.errors import Outcome, ResourceExhausted, Unavailable
-from raftkv.node import proposals as limits
-from raftkv.node.proposals import Batch, Proposals, Submission
+from raftkv.node.requests import proposals as limits
+from raftkv.node.requests.proposals import Batch, Proposals, Submission
 from raftkv.pb import store_pb2
 from tests.node.support import commands
 from tests.state.machine.support import put

@@ -18,7 +18,7 @@ from raftkv.errors import (
     Unavailable,
     Unimplemented,
 )
-from raftkv.node.members import Members, check_safe, is_done, well_formed
+from raftkv.node.membership.members import Members, check_safe, is_done, well_formed
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import Membership, RoleName
 from raftkv.raft.types import NodeId

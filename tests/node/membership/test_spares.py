@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from raftkv.node.spares import SETTLE_S, Exchange, Standing, next_exchange
+from raftkv.node.membership.spares import SETTLE_S, Exchange, Standing, next_exchange
 from raftkv.raft.types import Membership
 
 LEADER = 1

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.node.health import HealthJudge, HealthSample, Severity, Watchdogs
-from raftkv.node.watchdogs import DiskSpace, HealthMonitor
+from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
+from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor
 from tests.node.support import new_raft
 from tests.support import eventually
 

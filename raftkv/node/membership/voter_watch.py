@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from raftkv.config import REPLACE_AFTER_S
-from raftkv.node.health import Severity
-from raftkv.node.spares import SETTLE_S, Exchange, Standing, next_exchange, ready_spares
+from raftkv.node.health.health import Severity
+from raftkv.node.membership.spares import SETTLE_S, Exchange, Standing, next_exchange, ready_spares
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.progress import ProgressState

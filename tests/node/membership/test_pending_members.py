@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from raftkv.node.pending_members import PendingMembers
+from raftkv.node.membership.pending_members import PendingMembers
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import Entry, EntryKind, Membership, MembershipChange
 from tests.node.support import cluster

@@ -1,0 +1,9 @@
+"""The commands and linearizable reads of this node's clients, until they have a response.
+
+- `requests.py` keeps them. They wait during an election, and are refused while the node is cut off from the cluster.
+- `proposals.py` proposes commands in batches, and ensures that each is applied at most once.
+- `reads.py` handles linearizable reads.
+- `retry_timer.py` decides when to repeat requests, and `deadlines.py` when they expire.
+- `reply.py` passes a result to a function, so that no asyncio task has to wait for it.
+- `leader_waiters.py` lets callers wait for a change of the leader.
+"""
