@@ -15,9 +15,9 @@ from typing import Final, SupportsIndex
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
-from raftkv.client.ttl_leases import checked_lifetime
 from raftkv.client.operation import Operation
 from raftkv.client.sending import Sender, Sent
+from raftkv.client.ttl_leases import checked_lifetime
 from raftkv.client.values import KeyValue, TxnResult
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2

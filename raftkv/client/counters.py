@@ -15,10 +15,10 @@ from typing import Final
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.ttl_leases import ExpiryLeases
 from raftkv.client.transaction import Condition, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.client.transport.outcomes import too_late
+from raftkv.client.ttl_leases import ExpiryLeases
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.errors import ConfigError, NotFound, Outcome
 from raftkv.pb import rpc_pb2

@@ -22,16 +22,16 @@ from weakref import WeakValueDictionary
 
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
-from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
 from raftkv.client.coordination.local_turn import Caller, Contention, this_task
+from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
 from raftkv.client.counters import Counters
-from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.client.limits import Limits, checked_timeout
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.client.transport.login import Login
+from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.errors import Cancelled
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import parse_endpoint

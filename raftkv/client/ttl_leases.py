@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from typing import Final, SupportsIndex, TypeVar
 from weakref import WeakValueDictionary
 
-from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.lease_validity import now
 from raftkv.client.coordination.leasing import checked_ttl, grant, new_lease_id
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.operation import Operation
 from raftkv.client.transport.outcomes import too_late
 from raftkv.errors import LEASE_NOT_FOUND, ConfigError, NotFound, RequestError

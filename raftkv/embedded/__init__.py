@@ -13,10 +13,10 @@ lock `start.lock` may start the member. The member inherits `start.lock` from th
 | `member.py` | worker | the two public functions |
 | `supervisor.py` | worker | finds the member, starts it, and starts it again when it has ended |
 | `upgrading.py` | worker | replaces a member that an older version of the application has started |
-| `home.py` | both | the directory and its files |
+| `directory.py` | both | the directory and its files |
 | `process.py` | member | runs the node |
-| `attendance.py` | member | counts the workers, tells them whether the member is ready, and ends it after the last one |
-| `founding.py` | member | decides whether to create a cluster or to join one |
+| `workers.py` | member | counts the workers, tells them whether the member is ready, and ends it after the last one |
+| `create_or_join.py` | member | decides whether to create a cluster or to join one |
 
 Limits: nodes run on Linux only, so applications on other systems must connect to a separate cluster. uWSGI and frozen
 applications are not supported, because `sys.executable` is not Python there.

@@ -28,9 +28,16 @@ from raftkv.cli.serve.log_format import LOG_LEVELS, log_formatter
 from raftkv.cli.serve.node_config import config_from
 from raftkv.cli.serve.node_process import run, run_loop
 from raftkv.config import ServerConfig
-from raftkv.embedded.workers import Attendance
-from raftkv.embedded.create_or_join import address_towards, cluster_to_join, is_this_host, own_url, why_alone, why_foreign
+from raftkv.embedded.create_or_join import (
+    address_towards,
+    cluster_to_join,
+    is_this_host,
+    own_url,
+    why_alone,
+    why_foreign,
+)
 from raftkv.embedded.directory import Home, Settings
+from raftkv.embedded.workers import Attendance
 from raftkv.errors import ConfigError, RaftkvError, RequestError
 from raftkv.net.addresses import host_of, port_of, url_of
 from raftkv.node import Node

@@ -85,7 +85,7 @@ class Supervisor:
         """The process of the member, if this worker has started it."""
         self._log_offset = 0
         self._told: dict[str, Any] = {}
-        """The last message that the member has sent; `attendance.py` describes all messages."""
+        """The last message that the member has sent; `workers.py` describes all messages."""
         self._differences: list[str] = []
         """The settings of the member that this worker has last warned of."""
         self._may_be_old = True

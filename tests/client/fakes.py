@@ -10,8 +10,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from raftkv.client.coordination.loop_tasks import AsyncHome
 from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.loop_tasks import AsyncHome
 from raftkv.client.operation import Operation
 from raftkv.errors import UNKNOWN_LOGIN, RequestError
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2

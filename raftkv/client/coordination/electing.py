@@ -14,11 +14,11 @@ from typing import Self
 
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import in_a_thread
 from raftkv.client.coordination.local_turn import Caller, this_task
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.queue_member import AsyncQueueMember
 from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.sending import described_by

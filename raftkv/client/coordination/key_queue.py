@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
-from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.operation import Operation
 from raftkv.client.transaction import Condition
 from raftkv.client.values import KeyValue, RangeResult, TxnResult

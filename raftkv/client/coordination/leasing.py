@@ -15,9 +15,9 @@ from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, attempt_s, repeated, to_its_end
 from raftkv.client.coordination.lease_validity import LeaseValidity, LossEvent, now
 from raftkv.client.coordination.local_turn import LocalTurn
+from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, attempt_s, repeated, to_its_end
 from raftkv.client.limits import checked_timeout, is_between
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import stays_here

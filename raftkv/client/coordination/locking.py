@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import Final, Self
 
 from raftkv.client.calls import Key
-from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import AsyncLease, checked_wait
 from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_turn import Caller, this_task
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.queue_member import AsyncQueueMember
 from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.sending import described_by

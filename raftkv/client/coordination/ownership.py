@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.lease_validity import LeaseValidity
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine
 from raftkv.errors import LeaseLost, RequestError

@@ -20,10 +20,10 @@ from types import TracebackType
 from typing import Any, ClassVar, Final
 
 from raftkv.client.calls import Key
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, to_its_end
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, not_in_time, with_reported_errors
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, to_its_end
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.transaction import Condition

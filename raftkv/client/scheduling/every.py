@@ -33,9 +33,9 @@ from typing import Any, Final, Literal, Protocol, Self, get_args
 
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
+from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
 from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text

@@ -12,9 +12,9 @@ from typing import Any, Final, Self
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.coordination.loop_tasks import to_its_end
 from raftkv.client.coordination.leasing import AsyncLease, AsyncLost, checked_ttl, checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
+from raftkv.client.coordination.loop_tasks import to_its_end
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
 from raftkv.client.scheduling.job_store import Claimed, JobStore, new_job_id
 from raftkv.client.scheduling.worker import Worker

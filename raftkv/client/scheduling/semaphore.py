@@ -11,10 +11,10 @@ from types import TracebackType
 from typing import Generic, TypeVar
 
 from raftkv.client.calls import Key
-from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_turn import Caller, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
+from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
 from raftkv.pb import key_queue_requests as requests

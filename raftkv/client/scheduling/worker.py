@@ -16,9 +16,9 @@ from operator import index
 from typing import Final, TypeVar
 
 from raftkv.client import calls
-from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, log, retried_while_busy
 from raftkv.client.scheduling.job_store import PAGE, Claimed, JobStore

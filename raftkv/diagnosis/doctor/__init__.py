@@ -3,7 +3,7 @@
     NodeReport of each member ──► cluster.py   available members, leader, failure tolerance
     (`raftkv.server`)                 │
                       ┌───────────────┼──────────────────┬────────────────────┐
-                  quorum.py       members.py         machines.py         practice.py
+                  quorum.py       members.py         machines.py         overdue.py
                   shared hosts,   lagging, sick or   disks, clocks,      backups, drills
                   disks, zones    outdated members   certificates
                       └───────────────┴──────┬───────────┴────────────────────┘

@@ -8,13 +8,7 @@ import re
 from dataclasses import replace
 from typing import Any
 
-from raftkv.diagnosis.doctor import lineage
-from raftkv.diagnosis.doctor import machines
-from raftkv.diagnosis.doctor import members
-from raftkv.diagnosis.doctor import overdue as practice
-from raftkv.diagnosis.doctor import quorum
-from raftkv.diagnosis.doctor import spares
-from raftkv.diagnosis.doctor import tie_breaker
+from raftkv.diagnosis.doctor import lineage, machines, members, overdue, quorum, spares, tie_breaker
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
@@ -51,7 +45,7 @@ def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [
         finding
-        for part in (lineage, quorum, tie_breaker, spares, members, machines, practice)
+        for part in (lineage, quorum, tie_breaker, spares, members, machines, overdue)
         for finding in part.findings(cluster)
     ]
     if not cluster.has_quorum:

@@ -7,7 +7,7 @@ guarantees.
                   │ each round
                canary.py   clients that record every operation ──┐
                faults.py   break the leader, then heal ──────────┼─► measuring.py ─► verdict.py ─► table, JSON
-               watch.py    leader and term over time ────────────┘                  └─► report.py, picture.py: an HTML file
+               leader_tracker.py  leader and term over time ─────┘                  └─► report.py, chart.py: an HTML file
 
 ``run.py`` runs these steps in order. Whether a drill succeeds or fails, ``run.py`` heals the cluster, deletes the
 drill's keys and releases the lock.

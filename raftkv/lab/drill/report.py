@@ -9,8 +9,8 @@ from typing import Any
 
 from raftkv.aio import AsyncClient
 from raftkv.diagnosis.drill_result import KEY, DrillResult, parse_result
-from raftkv.lab.drill.options import FAULTS, Options
 from raftkv.lab.drill.chart import COLOURS, picture
+from raftkv.lab.drill.options import FAULTS, Options
 from raftkv.lab.drill.target import Target
 from raftkv.lab.drill.verdict import Round, is_passed
 from raftkv.version import __version__

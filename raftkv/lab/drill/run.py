@@ -14,13 +14,13 @@ from raftkv.lab.cluster.probe import KvHash
 from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import Canary
 from raftkv.lab.drill.faults import Breaker
+from raftkv.lab.drill.leader_tracker import LeaderTracker
 from raftkv.lab.drill.load import BackgroundLoad
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
 from raftkv.lab.drill.report import keep_result
 from raftkv.lab.drill.target import Target, common_hash, require_healthy, wait_until_healthy, wait_until_redundant
 from raftkv.lab.drill.verdict import Mark, Round, hashes_in_words, judge
-from raftkv.lab.drill.leader_tracker import LeaderTracker
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
 

@@ -6,7 +6,7 @@ registry; the process's global registry is not used.
 
 etcd's Grafana dashboard and alert rules find the following metrics in raftkv, too: leader and its changes, proposals,
 sync times of log and database, database size and quota, puts, deletes, ranges and txns, watchers, RPCs by method, code
-and time, and process_*. Metrics that etcd does not have begin with `raftkv_` (`ours.py`).
+and time, and process_*. Metrics that etcd does not have begin with `raftkv_` (`raftkv_metrics.py`).
 
 Some metrics differ slightly from those of etcd. The metric `etcd_disk_wal_fsync_duration_seconds` is the time for
 writing and syncing a group of log entries. The metric `etcd_disk_backend_commit_duration_seconds` is the duration of an

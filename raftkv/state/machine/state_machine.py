@@ -31,9 +31,9 @@ from raftkv.state.machine import records, snapshot
 from raftkv.state.machine.alarms import Alarms
 from raftkv.state.machine.answers import AppliedBatch
 from raftkv.state.machine.application import Application
+from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.members import MemberTable
-from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.short_reads import Get, read_gets

@@ -6,8 +6,8 @@ import json
 import re
 from xml.etree import ElementTree
 
-from raftkv.lab.drill.options import Options
 from raftkv.lab.drill.chart import picture
+from raftkv.lab.drill.options import Options
 from raftkv.lab.drill.report import as_html, as_json
 from tests.lab.drill.rounds import TARGET, good_round
 
