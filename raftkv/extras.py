@@ -35,5 +35,5 @@ def import_server() -> None:
     Raises:
         ModuleNotFoundError: the extra `server` is not installed.
     """
-    for module in ("lmdb", "uvloop", "grpc_health"):
+    for module in ("lmdb", "uvloop"):
         import_module(module)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from dataclasses import is_dataclass
 from enum import Enum
 
 PARAMETER_CHARACTERS_MAX = 60
+
+# Without keys, botocore would ask the metadata service of a cloud. The nodes that tests start inherit the variable.
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 
 
 def pytest_configure() -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 from google.protobuf.message import Message
 
-from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.services import methods
+from raftkv.pb import health_pb2, paths, rpc_pb2, store_pb2
+from raftkv.pb.services import methods, methods_of
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted((ROOT / "proto" / "raftkv" / "pb").glob("*.proto"))
@@ -99,3 +100,18 @@ def test_message_classes_are_the_generated_ones() -> None:
         for method in service.values():
             assert issubclass(method.request_type, Message)
             assert issubclass(method.response_type, Message)
+
+
+def test_a_program_can_also_import_the_original_of_every_proto_file() -> None:
+    """A process has one pool of descriptors. It rejects a second file or message with the same name, for example from
+    `grpc_health` or from a client of etcd.
+    """
+    files = [import_module(f"raftkv.pb.{source.stem}_pb2").DESCRIPTOR for source in SOURCES]
+
+    assert all(file.name.startswith("raftkv/") and file.package.startswith("raftkv.") for file in files)
+
+
+def test_the_health_service_has_the_paths_of_grpcs_own() -> None:
+    found = methods_of(health_pb2.DESCRIPTOR.services_by_name["Health"])
+
+    assert [method.path for method in found] == ["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]

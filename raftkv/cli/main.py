@@ -80,7 +80,6 @@ COMMANDS = {
 EXTRA_BY_MODULE = {
     "google": "cli",
     "rich": "cli",
-    "grpc_health": "server",
     "lmdb": "server",
     "uvloop": "server",
     "yaml": "server",

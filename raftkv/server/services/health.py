@@ -9,11 +9,10 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Final
 
-from grpc_health.v1 import health_pb2
-from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
-
 from raftkv.errors import NotFound
 from raftkv.node import Node
+from raftkv.pb import health_pb2
+from raftkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from raftkv.pb.services import methods_of
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, ServeMany

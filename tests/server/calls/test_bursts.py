@@ -11,11 +11,10 @@ from typing import Final
 
 import pytest
 from google.protobuf.message import Message
-from grpc_health.v1 import health_pb2
 
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import frames, hpack
-from raftkv.pb import election_pb2, lock_pb2, rpc_pb2, store_pb2
+from raftkv.pb import election_pb2, health_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
 from raftkv.server.calls.long_reads import UNTAKEN_BYTES_MAX
 from tests.server.bursts import burst, memory_bytes

@@ -7,9 +7,8 @@ from typing import Any
 
 import grpc
 import pytest
-from grpc_health.v1 import health_pb2
 
-from raftkv.pb import lock_pb2, rpc_pb2
+from raftkv.pb import health_pb2, lock_pb2, rpc_pb2
 from tests.server.calls_counted import calls_under_way
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2

@@ -6,10 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from grpc_health.v1 import health_pb2
 
 from raftkv.lab.cluster import LocalCluster
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import health_pb2, rpc_pb2, store_pb2
 from tests.server.beside_etcd import put_op, range_op
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers, wait_until
