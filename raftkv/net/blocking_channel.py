@@ -25,9 +25,17 @@ from typing import TYPE_CHECKING, Any, Final
 from raftkv.errors import Code, RequestError
 from raftkv.net.endpoints import Target, target_of
 from raftkv.net.grpc_messages import Messages, framed
-from raftkv.net.grpc_status import CallEnded, End, NotConnected, end_by_reset, end_in_headers
+from raftkv.net.grpc_status import (
+    CallEnded,
+    End,
+    NotConnected,
+    end_by_reset,
+    end_in_headers,
+    request_headers,
+    timeout_header,
+)
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
-from raftkv.net.http2.hpack import Fields, encode
+from raftkv.net.http2.hpack import Fields
 
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
@@ -174,11 +182,7 @@ class Channel:
         self._ping_after_s = max(ping_after_s, PING_AFTER_S)
         self._ping_timeout_s = ping_timeout_s
         self._outgoing = bytearray()
-        self._fields = (
-            (b":method", b"POST"),
-            (b":scheme", b"https" if target.is_secure else b"http"),
-            (b":authority", target.authority.encode()),
-        )
+        self._target = target
         self._carrier = Connection(self._outgoing.extend, None, Limits(), on_done=lambda: None)
         self._carrier.greet()
         try:
@@ -206,12 +210,10 @@ class Channel:
 
     def begin(self, path: str, *, metadata: Metadata = (), timeout_s: float | None = None) -> Call:
         """Begin a call. Callers must check `is_open` before they call this method."""
-        fields = [*self._fields, (b":path", path.encode()), (b"te", b"trailers")]
-        fields += [(b"content-type", b"application/grpc"), (b"user-agent", b"raftkv")]
-        fields += [(name.encode(), value.encode()) for name, value in metadata]
-        if timeout_s is not None:
-            fields.append((b"grpc-timeout", b"%dm" % min(99_999_999, max(1, round(timeout_s * 1000)))))
-        return self._carrier.ask(lambda carrier, number: Call(self, carrier, number), encode(fields))
+        fields = (("user-agent", "raftkv"), *metadata)
+        headers = request_headers(self._target.authority, path, is_secure=self._target.is_secure, metadata=fields)
+        headers += timeout_header(timeout_s)
+        return self._carrier.ask(lambda carrier, number: Call(self, carrier, number), headers)
 
     def ask(
         self, path: str, message: bytes, *, metadata: Metadata = (), timeout_s: float, is_stream: bool = False

@@ -1,20 +1,20 @@
-"""Determines how a gRPC call ended, from its headers, its trailers or the error code of a stream reset.
+"""The two ends of a gRPC call for every caller: the headers of the request, and the status with which the call ended.
 
-Both the asynchronous client (`client/transport/channel.py`) and the blocking client (`net/blocking_channel.py`) use
-this module.
+`End.outcome` is the one rule that decides whether a failed write might have been applied.
 
 Source: grpc's PROTOCOL-HTTP2.md and http-grpc-status-mapping.md.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.errors import Code
+from raftkv.errors import Code, Outcome
 from raftkv.net.grpc_messages import OUTCOME_KEY, is_grpc, status_of
 from raftkv.net.http2.errors import ErrorCode
-from raftkv.net.http2.hpack import Fields
+from raftkv.net.http2.hpack import Fields, encode
 
 _RESETS: Final[dict[int, tuple[Code, str]]] = {
     ErrorCode.REFUSED_STREAM: (Code.UNAVAILABLE, "the server takes no more calls"),
@@ -32,13 +32,23 @@ _HTTP_STATUSES: Final = {
     b"503": Code.UNAVAILABLE,
     b"504": Code.UNAVAILABLE,
 }
-"""The gRPC status code for each HTTP status. Proxies that answer in place of the server send an HTTP status instead of
-a gRPC code.
-"""
+"""gRPC codes for the HTTP statuses that a proxy sends in place of the server."""
+_REFUSALS: Final = frozenset(
+    {
+        Code.INVALID_ARGUMENT,
+        Code.NOT_FOUND,
+        Code.ALREADY_EXISTS,
+        Code.PERMISSION_DENIED,
+        Code.FAILED_PRECONDITION,
+        Code.OUT_OF_RANGE,
+        Code.UNIMPLEMENTED,
+        Code.UNAUTHENTICATED,
+    }
+)
 
 
 class NotConnected(Exception):
-    """There is no connection to the server. The text of the exception tells why the connection is missing."""
+    """There is no connection to the server. The text gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +58,7 @@ class End:
     Attributes:
         code: gRPC status code, which is OK if the server has sent everything.
         message: text of the status, usually from the server.
-        declared: outcome of a write, as the server has reported it in `raftkv-outcome`; empty if the server has
-            reported none.
+        declared: outcome of a write, from the server's trailer `raftkv-outcome`; empty if there is none.
         was_refused: whether the server refused the call without processing it.
     """
 
@@ -57,6 +66,18 @@ class End:
     message: str = ""
     declared: str = ""
     was_refused: bool = False
+
+    @property
+    def outcome(self) -> Outcome:
+        """Whether a write in this failed call might have been applied. UNKNOWN unless the status rules it out."""
+        if self.declared:
+            is_not_applied = self.declared == "not-applied"
+        elif self.code is Code.RESOURCE_EXHAUSTED:
+            # etcd sends this code before it applies a request, but gRPC also sends it if the *response* is too large.
+            is_not_applied = self.was_refused or self.message.startswith("etcdserver: ")
+        else:
+            is_not_applied = self.was_refused or self.code in _REFUSALS
+        return Outcome.NOT_APPLIED if is_not_applied else Outcome.UNKNOWN
 
 
 class CallEnded(Exception):
@@ -67,11 +88,32 @@ class CallEnded(Exception):
         self.end = end
 
 
+def request_headers(authority: str, path: str, *, is_secure: bool, metadata: Sequence[tuple[str, str]] = ()) -> bytes:
+    """Return the encoded headers that begin a call. They can be reused, and `timeout_header` can be appended."""
+    return encode(
+        [
+            (b":method", b"POST"),
+            (b":scheme", b"https" if is_secure else b"http"),
+            (b":authority", authority.encode()),
+            (b":path", path.encode()),
+            (b"te", b"trailers"),
+            (b"content-type", b"application/grpc"),
+            *((name.encode(), value.encode()) for name, value in metadata),
+        ]
+    )
+
+
+def timeout_header(timeout_s: float | None) -> bytes:
+    """Return the encoded header `grpc-timeout`, whose number has at most eight digits, or nothing for None."""
+    if timeout_s is None:
+        return b""
+    return encode([(b"grpc-timeout", b"%dm" % min(99_999_999, max(1, round(timeout_s * 1000))))])
+
+
 def end_in_headers(fields: Fields) -> End | None:
     """Return how a gRPC call ended according to its headers or trailers, or None if the call continues.
 
-    If the headers contain both `grpc-status` and an HTTP status, `grpc-status` has priority. A proxy that answers in
-    place of the server might send only an HTTP status.
+    `grpc-status` takes precedence over the HTTP status, which is all that a proxy might send.
     """
     found = dict(fields)
     status = status_of(fields)

@@ -11,8 +11,8 @@ from typing import Final, cast
 
 from raftkv.net.addresses import address_of, is_tls
 from raftkv.net.connect_reason import reason_of
+from raftkv.net.grpc_status import request_headers, timeout_header
 from raftkv.net.http2 import Connection, Http2Error, Limits
-from raftkv.net.http2.hpack import encode
 from raftkv.pb.services import Method, methods
 from raftkv.transport.peer_stream import NotConnected, PeerStream
 
@@ -54,7 +54,7 @@ async def dial(
     host, _, port = place.rpartition(":")
     host = host.strip("[]")
     loop = asyncio.get_running_loop()
-    headers = _headers(place, path, timeout_s, is_secure=context is not None)
+    headers = request_headers(place, path, is_secure=context is not None) + timeout_header(timeout_s)
     try:
         async with asyncio.timeout(DIAL_WAIT_S):
             _, dialed = await loop.create_connection(
@@ -75,20 +75,6 @@ def _reason(error: OSError) -> str:
     """Return the operating system's description of a connection error, without the address that asyncio adds."""
     is_number = error.errno is not None and error.errno > 0
     return (os.strerror(cast(int, error.errno)) if is_number else error.strerror or str(error)).lower()
-
-
-def _headers(address: str, path: str, timeout_s: float | None, *, is_secure: bool) -> bytes:
-    fields = [
-        (b":method", b"POST"),
-        (b":scheme", b"https" if is_secure else b"http"),
-        (b":path", path.encode()),
-        (b":authority", address.encode()),
-        (b"content-type", b"application/grpc"),
-        (b"te", b"trailers"),
-    ]
-    if timeout_s is not None:
-        fields.append((b"grpc-timeout", b"%dm" % min(99_999_999, max(1, round(1000 * timeout_s)))))
-    return encode(fields)
 
 
 class _Dialed(asyncio.Protocol):

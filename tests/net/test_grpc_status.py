@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.errors import Code
-from raftkv.net.grpc_status import end_in_headers
+from raftkv.errors import Code, Outcome
+from raftkv.net.grpc_status import End, end_in_headers
 from raftkv.net.http2.hpack import Fields
 
 
@@ -66,3 +66,20 @@ def test_an_unreadable_grpc_status_is_an_unknown_error(unreadable: str) -> None:
 
     assert end is not None
     assert end.code is Code.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("end", "outcome"),
+    [
+        (End(Code.NOT_FOUND, "etcdserver: requested lease not found"), Outcome.NOT_APPLIED),
+        (End(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests"), Outcome.NOT_APPLIED),
+        (End(Code.UNAVAILABLE, declared="not-applied"), Outcome.NOT_APPLIED),
+        (End(Code.UNAVAILABLE, was_refused=True), Outcome.NOT_APPLIED),
+        (End(Code.FAILED_PRECONDITION, declared="unknown"), Outcome.UNKNOWN),
+        (End(Code.RESOURCE_EXHAUSTED, "grpc: trying to send message larger than max"), Outcome.UNKNOWN),
+        *((End(code), Outcome.UNKNOWN) for code in (Code.CANCELLED, Code.UNKNOWN, Code.ABORTED, Code.INTERNAL)),
+        *((End(code), Outcome.UNKNOWN) for code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.DATA_LOSS)),
+    ],
+)
+def test_a_failed_write_might_have_been_applied_unless_the_status_rules_it_out(end: End, outcome: Outcome) -> None:
+    assert end.outcome is outcome

@@ -19,9 +19,17 @@ from raftkv.net.client_tls import ClientTls
 from raftkv.net.connect_reason import HUNG_UP, reason_of
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_messages import Messages, framed
-from raftkv.net.grpc_status import CallEnded, End, NotConnected, end_by_reset, end_in_headers
+from raftkv.net.grpc_status import (
+    CallEnded,
+    End,
+    NotConnected,
+    end_by_reset,
+    end_in_headers,
+    request_headers,
+    timeout_header,
+)
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
-from raftkv.net.http2.hpack import Fields, encode
+from raftkv.net.http2.hpack import Fields
 
 LIMITS: Final = Limits()
 MESSAGE_BYTES_MAX: Final = 2**32
@@ -200,14 +208,7 @@ class Channel(asyncio.Protocol):
     def __init__(self, authority: str, *, is_secure: bool) -> None:
         """Use `connect`."""
         self._loop = asyncio.get_running_loop()
-        self._fields = (
-            (b":method", b"POST"),
-            (b":scheme", b"https" if is_secure else b"http"),
-            (b":authority", authority.encode()),
-            (b"te", b"trailers"),
-            (b"content-type", b"application/grpc"),
-            (b"user-agent", b"raftkv-python"),
-        )
+        self._authority, self._is_secure = authority, is_secure
         self._headers: dict[tuple[str, Sequence[tuple[str, str]]], bytes] = {}
         self._outgoing: list[bytes] = []
         self._is_open = False
@@ -276,14 +277,12 @@ class Channel(asyncio.Protocol):
         known = path, metadata
         headers = self._headers.get(known)
         if headers is None:
-            fields = [*self._fields, (b":path", path.encode())]
-            fields.sort(key=lambda field: not field[0].startswith(b":"))
-            fields += [(name.encode(), value.encode()) for name, value in metadata]
             if len(self._headers) >= HEADERS_KEPT_MAX:  # Tokens change.
                 self._headers.clear()
-            headers = self._headers[known] = encode(fields)
-        if timeout is not None:
-            headers += encode([(b"grpc-timeout", b"%dm" % min(99_999_999, max(1, round(timeout * 1000))))])
+            fields = (("user-agent", "raftkv-python"), *metadata)
+            headers = request_headers(self._authority, path, is_secure=self._is_secure, metadata=fields)
+            self._headers[known] = headers
+        headers += timeout_header(timeout)
         call = self._carrier.ask(lambda carrier, number: Call(self, carrier, number), headers)
         if self._timer is None:
             self._look_again()

@@ -41,18 +41,6 @@ from raftkv.errors import (
 from raftkv.net.grpc_status import End
 from raftkv.pb import store_pb2
 
-_REFUSALS = frozenset(
-    {
-        Code.INVALID_ARGUMENT,
-        Code.NOT_FOUND,
-        Code.ALREADY_EXISTS,
-        Code.PERMISSION_DENIED,
-        Code.FAILED_PRECONDITION,
-        Code.OUT_OF_RANGE,
-        Code.UNIMPLEMENTED,
-        Code.UNAUTHENTICATED,
-    }
-)
 _ANSWERS = frozenset({Code.INVALID_ARGUMENT, Code.NOT_FOUND, Code.FAILED_PRECONDITION, Code.OUT_OF_RANGE})
 """Error codes with which the state machine rejects a command. If a write was sent several times, and the last attempt
 is rejected with one of these codes, no attempt was applied.
@@ -71,7 +59,6 @@ _LASTING = (
     "Received http2 header with status: 4",
 )
 """If an error text begins with one of these strings, another attempt would fail with the same error."""
-_ETCD = "etcdserver: "
 _OURS = "raftkv: "
 """Error texts about sessions begin with this string. If a write was sent several times, an error about its session
 rejects only the last attempt, and an earlier attempt might have been applied.
@@ -151,18 +138,8 @@ def failure_of(end: End) -> Failure:
     if code is Code.CANCELLED and message == "CANCELLED":
         # When gRPC's own servers close, they return CANCELLED without a text for calls that they have not started.
         code, message = Code.UNAVAILABLE, "the server closed the call"
-    if end.declared:
-        outcome = Outcome.NOT_APPLIED if end.declared == "not-applied" else Outcome.UNKNOWN
-    elif end.was_refused:
-        outcome = Outcome.NOT_APPLIED
-    elif code is Code.RESOURCE_EXHAUSTED:
-        # etcd returns the code RESOURCE_EXHAUSTED before it applies a request. The gRPC library also returns
-        # RESOURCE_EXHAUSTED if a *response* is too large to send. The server has then possibly applied the request.
-        outcome = Outcome.NOT_APPLIED if message.startswith(_ETCD) else Outcome.UNKNOWN
-    else:
-        outcome = Outcome.NOT_APPLIED if code in _REFUSALS else Outcome.UNKNOWN
     is_by_proxy = code in _BY_PROXY and not end.declared and not message.startswith(_LASTING)
-    return Failure(code, message, outcome, is_by_proxy=is_by_proxy)
+    return Failure(code, message, end.outcome, is_by_proxy=is_by_proxy)
 
 
 def failure_in_answer(failure: store_pb2.Failure) -> Failure:
