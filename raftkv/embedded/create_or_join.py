@@ -24,8 +24,9 @@ from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, PeerError
 from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback
 from raftkv.net.connect_reason import reason_of
-from raftkv.net.listeners.tls import Tls, open_peer_tls
+from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2
+from raftkv.server.startup.certificates import open_peer_tls
 from raftkv.transport import discovery
 from raftkv.transport.discovery import ask_for_roster
 

@@ -28,7 +28,7 @@ from raftkv.errors import NO_LEADER, ConfigError, DataLostError, Outcome, Storag
 from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
-from raftkv.net.listeners.tls import Tls, open_peer_tls, open_tls
+from raftkv.net.listeners.tls import Tls
 from raftkv.node import Applier, Node, NodeConfig, recover_raft
 from raftkv.node.events import Failed
 from raftkv.node.health import flight_record
@@ -86,6 +86,7 @@ from raftkv.server.services.tie_breaker import TieBreakerService
 from raftkv.server.services.watch import WatchService
 from raftkv.server.sources import MakeAnswers, Sources
 from raftkv.server.startup.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
+from raftkv.server.startup.certificates import open_peer_tls, open_tls
 from raftkv.server.startup.earlier_cluster import former_members_s
 from raftkv.server.startup.force_new_cluster import force_new_cluster
 from raftkv.server.startup.only_voter import STARTING, confirm_only_voter, must_wait

@@ -1,6 +1,6 @@
 """TLS on a node's ports. Certificates are loaded again when their files have changed.
 
-    tls = open_tls(config)                                  # None if there is no https:// URL
+    tls = Tls(settings, pair)
     TlsServer(bound, tls.context, …)                        # accepts connections
     identity = tls.identify(transport)                      # called once per connection, before the first request
 
@@ -12,14 +12,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Collection
-from contextlib import suppress
-from datetime import UTC, datetime, timedelta
-from pathlib import Path
+from datetime import UTC, datetime
 
-from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
-from raftkv.net.addresses import host_of, is_tls, is_unix
 from raftkv.net.listeners.client_certificates import CertificateRefused, ClientCertificates
 from raftkv.net.listeners.exchange import Identity
 from raftkv.net.listeners.file_stamps import stamps_of
@@ -27,7 +22,7 @@ from raftkv.net.listeners.handshakes import ChangingContext, checked_by
 from raftkv.net.listeners.tls_context import ServerPair, date_remark, make_client_context, make_context
 from raftkv.net.tls_config import TlsConfig
 
-__all__ = ["CertificateRefused", "Tls", "open_tls"]
+__all__ = ["CertificateRefused", "Tls"]
 
 log = logging.getLogger("raftkv.server")
 
@@ -106,86 +101,6 @@ class Tls:
             log.info("certificates have changed and are in use: %s", ", ".join(map(str, self._files)))
 
 
-def open_tls(config: ServerConfig) -> Tls | None:
-    """Load the certificate for client ports, or create a certificate for --auto-tls. Returns None if the node serves no
-    https:// URL, and therefore needs no certificate.
-
-    Raises:
-        ConfigError: a certificate file is invalid. The error message names the command-line flag of the invalid file.
-    """
-    tls = config.tls
-    _warn_of_open_urls(config)
-    if not any(map(is_tls, config.urls_for_clients)):
-        return None
-    if tls.cert_file and tls.key_file:
-        if tls.auto_tls:
-            log.warning("--auto-tls has no effect: there are --cert-file and --key-file")
-        return Tls(tls, ServerPair(tls.cert_file, tls.key_file))
-    urls = [url for url in config.urls_for_clients + config.client_urls if not is_unix(url)]
-    hosts = {*map(host_of, urls), "localhost", "127.0.0.1", "::1"}
-    return Tls(tls, self_signed_pair(config.data_dir, hosts=sorted(hosts), years=tls.self_signed_cert_validity))
-
-
-def open_peer_tls(config: ServerConfig) -> Tls | None:
-    """Load the certificate for connections between members. A node that listens without TLS also loads its certificate
-    for peers, because other members might require TLS.
-
-    Raises:
-        ConfigError: a certificate file is invalid. The error message names the command-line flag of the invalid file.
-    """
-    tls = config.peer_tls
-    if tls.cert_file and tls.key_file:
-        return Tls(tls, ServerPair(tls.cert_file, tls.key_file, tls.flag("cert_file"), tls.flag("key_file")))
-    if not tls.auto_tls:
-        return None
-    hosts = {host_of(url) for url in config.listen_peer_urls + config.peer_urls} | {"localhost", "127.0.0.1", "::1"}
-    years = config.tls.self_signed_cert_validity
-    return Tls(tls, self_signed_pair(config.data_dir, hosts=sorted(hosts), years=years, for_peers=True))
-
-
-def _warn_of_open_urls(config: ServerConfig) -> None:
-    """As in etcd, log a warning if TLS flags are set for http:// URLs, on which they have no effect."""
-    peer_tls = config.peer_tls
-    if peer_tls.has_pair or peer_tls.auto_tls or peer_tls.wants_client_certificates:
-        for url in config.listen_peer_urls:
-            if not is_tls(url):
-                log.warning("%s accepts members without TLS; https:// enables it", url)
-    tls = config.tls
-    if not (tls.has_pair or tls.auto_tls or tls.wants_client_certificates):
-        return
-    for url in config.listen_client_urls + config.listen_client_http_urls:
-        if not is_tls(url) and not is_unix(url):
-            unasked = ", and no client's certificate is asked for" if tls.wants_client_certificates else ""
-            log.warning("%s is served without TLS%s; https:// is what switches it on", url, unasked)
-
-
 def _warn_of_dates(pair: ServerPair) -> None:
     if remark := date_remark(pair, datetime.now(UTC)):
         log.warning("%s", remark)
-
-
-def self_signed_pair(data_dir: Path, *, hosts: Collection[str], years: int, for_peers: bool = False) -> ServerPair:
-    """Return the self-signed certificate for --auto-tls, and the private key of this certificate. If there is no
-    certificate, or if the certificate is not valid now, a new one is created. The certificate has the same place in the
-    data directory as in etcd.
-
-    Raises:
-        ConfigError: the certificate cannot be read or written.
-    """
-    kind, flag = ("peer", "--peer-auto-tls") if for_peers else ("client", "--auto-tls")
-    directory = data_dir / "fixtures" / kind
-    pair = ServerPair(directory / "cert.pem", directory / "key.pem", flag, flag)
-    with suppress(ConfigError, OSError):  # After a power failure, a new file can be empty.
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(pair.certificate, pair.key, password="")
-        if not date_remark(pair, datetime.now(UTC)):
-            return pair
-    from raftkv.net.certificates import make_self_signed
-
-    made = make_self_signed("raftkv", hosts=hosts, valid_for=timedelta(days=365 * years))
-    try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        made.write(pair.certificate, pair.key)
-    except OSError as error:
-        raise ConfigError(f"{flag}: cannot write to {directory}: {error.strerror}") from None
-    log.info("made a certificate for the %ss' port, valid for %d years: %s", kind, years, pair.certificate)
-    return pair

@@ -45,7 +45,6 @@ from raftkv.errors import (
 )
 from raftkv.lineage import Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
-from raftkv.net.listeners.tls import open_peer_tls
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.membership.members import STILL_RUNS, Members
 from raftkv.node.node import Node
@@ -54,6 +53,7 @@ from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
 from raftkv.server.membership import dial_overrides, peer_urls_of
 from raftkv.server.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
+from raftkv.server.startup.certificates import open_peer_tls
 from raftkv.server.startup.stored_data import StoredData, read_stored_data
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.alarms import Alarms

@@ -21,9 +21,9 @@ from raftkv.net.listeners import grpc_call, http1, listener, tls_server
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, PendingCall, Rpc
-from raftkv.net.listeners.tls import open_tls
 from raftkv.pb.services import methods
 from raftkv.server.calls import dispatch
+from raftkv.server.startup.certificates import open_tls
 from tests.certificate_files import Authority
 from tests.support import eventually, free_port
 

@@ -16,9 +16,9 @@ from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.exchange import Exchange
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
-from raftkv.net.listeners.tls import open_tls
 from raftkv.net.tls_config import TlsConfig
 from raftkv.pb.services import methods
+from raftkv.server.startup.certificates import open_tls
 from tests.certificate_files import Authority
 from tests.support import eventually, free_port
 
