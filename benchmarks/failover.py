@@ -24,12 +24,14 @@ import click
 import uvloop
 
 from benchmarks import measure
-from benchmarks.failover_client import EtcdClient, Writer
+from benchmarks.failover_client import EtcdClient, NewKeys
 from benchmarks.failover_faults import FAULTS, Fault
 from benchmarks.failover_load import BackgroundLoad, full_rate
 from benchmarks.failover_plot import plot
 from benchmarks.failover_systems import System
 from benchmarks.systems import against_option, chosen, described, json_option, note, preamble
+from raftkv.lab.drill.measuring import longest_outage
+from raftkv.lab.drill.writer import Writer
 
 ACKNOWLEDGED_BEFORE = 50
 WARM_S = 0.5
@@ -73,10 +75,11 @@ async def play(system: System, load: str, name: str, number: int) -> Round:
     prefix = f"failover/{name}/{number}/".encode()
     client = EtcdClient(system.endpoints(first=leader))
     await client.connect()
-    writer = Writer(client, prefix, value_bytes=fault.value_bytes)
-    writing = asyncio.create_task(writer.run())
+    keys = NewKeys(client, prefix, value_bytes=fault.value_bytes)
+    writer = Writer(keys.put)
+    writer.start()
     try:
-        await _until(lambda: len(writer.acknowledged_at) >= ACKNOWLEDGED_BEFORE, writing)
+        await _warmed_up(writer)
         await asyncio.sleep(WARM_S)
         term = await asyncio.to_thread(system.term)
         began, healed, resumed, at_heal = await _break_and_heal(system, fault, leader, writer)
@@ -85,8 +88,7 @@ async def play(system: System, load: str, name: str, number: int) -> Round:
         ended = time.monotonic()
         at_end = await asyncio.to_thread(_leader_and_term, system)
     finally:
-        writer.stop()
-        await writing
+        await writer.stop()
     there = await client.keys(prefix)
     await client.delete(prefix)
     await client.compact()
@@ -95,12 +97,12 @@ async def play(system: System, load: str, name: str, number: int) -> Round:
         system=system.name,
         load=load,
         fault=name,
-        outage_ms=round(writer.longest_gap_s(began, healed) * 1000, 1),
-        outage_heal_ms=round(writer.longest_gap_s(healed, ended) * 1000, 1),
+        outage_ms=round(longest_outage(writer.acknowledged_at, since=began, until=healed).seconds * 1000, 1),
+        outage_heal_ms=round(longest_outage(writer.acknowledged_at, since=healed, until=ended).seconds * 1000, 1),
         terms=at_end[1] - term,
         elections_healing=at_end[1] > at_heal[1] > 0,
-        lost=len(writer.acknowledged - there),
-        acknowledged=len(writer.acknowledged),
+        lost=len(keys.acknowledged - there),
+        acknowledged=writer.acknowledged,
         errors=dict(writer.errors),
         resumed=resumed,
     )
@@ -141,11 +143,10 @@ def _leader_and_term(system: System) -> tuple[str | None, int]:
     return found.leader, found.term
 
 
-async def _until(condition: Any, work: asyncio.Task[None]) -> None:
+async def _warmed_up(writer: Writer) -> None:
     async with asyncio.timeout(RESUME_WAIT_S):
-        while not condition():
-            if work.done():
-                work.result()
+        while writer.acknowledged < ACKNOWLEDGED_BEFORE:
+            writer.check()
             await asyncio.sleep(POLL_S)
 
 

@@ -9,12 +9,7 @@ Every put writes a new key, so the benchmark can later look for each acknowledge
 from __future__ import annotations
 
 import asyncio
-import time
-from array import array
-from bisect import bisect_left, bisect_right
-from collections import Counter
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import Any
 
 import grpc
@@ -22,10 +17,6 @@ import grpc
 from raftkv.pb import rpc_pb2
 
 PUT_DEADLINE_S = 0.2
-PAUSE_AFTER_FAILURE_S = 0.002
-"""Pause after a failed put, in seconds. A server can refuse a call within microseconds, so a client without this pause
-would send refused calls without end.
-"""
 PAGE_KEYS = 1_000
 CALL_DEADLINE_S = 5.0
 OPTIONS = (
@@ -60,20 +51,17 @@ class EtcdClient:
         for channel in self._channels:
             await channel.close()
 
-    async def put(self, key: bytes, value: bytes, *, timeout_s: float) -> None:
-        """Send the put once, to the current endpoint. After a failure, the client uses the next endpoint.
-
-        Raises:
-            grpc.aio.AioRpcError: the put failed, or its outcome is unknown.
-        """
+    async def put(self, key: bytes, value: bytes, *, timeout_s: float) -> str | None:
+        """Send the put once, to the current endpoint. After a failure, return the error and use the next endpoint."""
         used = self.at = self._connected()
         try:
             await self._puts[used](rpc_pb2.PutRequest(key=key, value=value), timeout=timeout_s)
-        except grpc.aio.AioRpcError:
-            # If calls of several callers fail at the same time, only the first caller selects the next endpoint.
+        except grpc.aio.AioRpcError as error:
+            # If several calls fail at the same time, only the first selects the next endpoint.
             if self.at == used:
                 self.at = (used + 1) % len(self._puts)
-            raise
+            return f"{error.code().name}: {error.details()}"
+        return None
 
     def _connected(self) -> int:
         """Return the index of the current endpoint, or of the next connected endpoint if the current one has no
@@ -121,48 +109,23 @@ class EtcdClient:
         raise AssertionError("no endpoints")
 
 
-class Writer:
-    """A client that makes one put after the other, and records the time of each acknowledgement."""
+class NewKeys:
+    """Puts of a new key each, with a record of the acknowledged keys."""
 
     def __init__(self, client: EtcdClient, prefix: bytes, *, value_bytes: int = SMALL_VALUE_BYTES) -> None:
         self._client = client
         self._prefix = prefix
         self._value = b"v" * value_bytes
-        self._going = True
-        self._next = 0
         self.acknowledged: set[bytes] = set()
-        self.acknowledged_at = array("d")
-        self.errors: Counter[str] = Counter()
 
-    def stop(self) -> None:
-        """Finish the put in progress, then stop."""
-        self._going = False
-
-    async def run(self) -> None:
-        """Make one put after the other until another task calls `stop`."""
-        while self._going:
-            self._next += 1
-            key = b"%s%08d" % (self._prefix, self._next)
-            if self._next * len(self._value) > LARGE_VALUES_BYTES_MAX:
-                self._value = self._value[:SMALL_VALUE_BYTES]
-            try:
-                await self._client.put(key, self._value, timeout_s=PUT_DEADLINE_S)
-            except grpc.aio.AioRpcError as error:
-                self.errors[f"{error.code().name}: {error.details()}"] += 1
-                await asyncio.sleep(PAUSE_AFTER_FAILURE_S)
-            else:
-                self.acknowledged.add(key)
-                self.acknowledged_at.append(time.monotonic())
-
-    def acknowledged_since(self, moment: float) -> int:
-        return len(self.acknowledged_at) - bisect_right(self.acknowledged_at, moment)
-
-    def longest_gap_s(self, since: float, until: float) -> float:
-        """Return the longest time between two successive acknowledgements that overlaps the given period."""
-        first = max(0, bisect_left(self.acknowledged_at, since) - 1)
-        last = bisect_right(self.acknowledged_at, until) + 1
-        times = self.acknowledged_at[first:last]
-        return max((later - earlier for earlier, later in pairwise(times)), default=until - since)
+    async def put(self, number: int) -> str | None:
+        key = b"%s%08d" % (self._prefix, number)
+        if number * len(self._value) > LARGE_VALUES_BYTES_MAX:
+            self._value = self._value[:SMALL_VALUE_BYTES]
+        error = await self._client.put(key, self._value, timeout_s=PUT_DEADLINE_S)
+        if error is None:
+            self.acknowledged.add(key)
+        return error
 
 
 def _method(channel: grpc.aio.Channel, name: str, answer_type: Any) -> Any:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import random
 import subprocess
 import sys
@@ -18,17 +19,13 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-import grpc
 import uvloop
 
 from benchmarks.failover_client import EtcdClient
+from raftkv.lab.drill.writer import LOAD_CALLERS, LOAD_KEYS, LOAD_VALUE, Writer
 
-CALLERS = 64
 CLIENTS = 4
-KEYS = 1_000
-VALUE = b"v" * 256
 PUT_DEADLINE_S = 1.0
-PAUSE_AFTER_FAILURE_S = 0.005
 
 
 class BackgroundLoad:
@@ -57,35 +54,19 @@ async def _main(rate: float, endpoints: Sequence[str]) -> None:
     clients = [EtcdClient(endpoints) for _ in range(CLIENTS)]
     for client in clients:
         await client.connect()
-    counts = {"acknowledged": 0, "failed": 0}
-    began = next_at = time.monotonic()
 
-    async def call(client: EtcdClient) -> None:
-        nonlocal next_at
-        while True:
-            if rate:
-                now = time.monotonic()
-                # After an outage, skip the puts that were due during the outage.
-                next_at = max(next_at + 1 / rate, now - 0.1)
-                if next_at > now:
-                    await asyncio.sleep(next_at - now)
-            try:
-                await client.put(b"failover-load/%04d" % random.randrange(KEYS), VALUE, timeout_s=PUT_DEADLINE_S)
-            except grpc.aio.AioRpcError:
-                counts["failed"] += 1
-                await asyncio.sleep(PAUSE_AFTER_FAILURE_S)
-            else:
-                counts["acknowledged"] += 1
+    async def put(number: int) -> str | None:
+        key = b"failover-load/%04d" % random.randrange(LOAD_KEYS)
+        return await clients[number % CLIENTS].put(key, LOAD_VALUE, timeout_s=PUT_DEADLINE_S)
 
-    work = [asyncio.create_task(call(clients[number % CLIENTS])) for number in range(CALLERS)]
+    writer, began = Writer(put, callers=LOAD_CALLERS, keeps_times=False), time.monotonic()
+    writer.start(rate or math.inf)
     await asyncio.to_thread(sys.stdin.read)
-    seconds = time.monotonic() - began
-    for task in work:
-        task.cancel()
-    await asyncio.gather(*work, return_exceptions=True)
+    found = {"acknowledged": writer.acknowledged, "failed": writer.errors.total(), "seconds": time.monotonic() - began}
+    await writer.stop()
     for client in clients:
         await client.close()
-    print(json.dumps(counts | {"seconds": seconds}))
+    print(json.dumps(found))
 
 
 if __name__ == "__main__":

@@ -18,11 +18,11 @@ import tempfile
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from itertools import pairwise
 from pathlib import Path
 
 from benchmarks.load import VALUE_BYTES, Seen, latencies_ms
 from benchmarks.stores import key_of
+from raftkv.lab.drill.measuring import longest_outage
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.grpc_status import CallEnded, NotConnected
@@ -115,12 +115,13 @@ class H2load:
 
     def _seen(self, counts: Sequence[Counts], requests: Sequence[tuple[float, float]], cpu_s: float) -> Seen:
         ends = sorted(start + latency for start, latency in requests)
+        since, until = (ends[0], ends[-1]) if ends else (0.0, self.seconds)
         failed = sum(count.failed for count in counts)
         seen = Seen(
             seconds=self.seconds,
             done=sum(count.succeeded for count in counts),
             errors={"not answered with HTTP status 200": failed} if failed else {},
-            longest_gap_ms=max((later - earlier for earlier, later in pairwise(ends)), default=self.seconds) * 1000,
+            longest_gap_ms=longest_outage(ends, since=since, until=until).seconds * 1000,
             load_cpu_s=cpu_s,
         )
         for name, value in latencies_ms([latency for _, latency in requests]).items():

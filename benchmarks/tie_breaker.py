@@ -17,10 +17,9 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import asdict, dataclass, field
-from itertools import pairwise
 from typing import Any
 
 import click
@@ -32,6 +31,8 @@ from benchmarks.systems import described, json_option, note, preamble
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
+from raftkv.lab.drill.measuring import longest_outage
+from raftkv.lab.drill.writer import Writer
 
 CALLERS = 8
 PUT_S = 1.0
@@ -49,31 +50,33 @@ class Site:
     """Clients that can reach only the members of one site.
 
     Attributes:
-        acknowledged: start and end time of each acknowledged write.
-        written: last acknowledged number for each key.
+        prefix: prefix of the site's keys in this round.
+        sent_at: time at which each acknowledged key was sent.
     """
 
-    name: str
+    prefix: str
     endpoints: Sequence[str]
-    acknowledged: list[tuple[float, float]] = field(default_factory=list)
-    written: dict[str, int] = field(default_factory=dict)
+    sent_at: dict[str, float] = field(default_factory=dict)
 
-    async def write(self) -> None:
-        """Write until cancelled."""
+    @asynccontextmanager
+    async def writing(self) -> AsyncIterator[Writer]:
         async with raftkv.aio.connect(self.endpoints) as kv:
-            await asyncio.gather(*(self._call(kv, f"{self.name}/{caller}") for caller in range(CALLERS)))
 
-    async def _call(self, kv: raftkv.aio.Client, key: str) -> None:
-        number = 0
-        while True:
-            number += 1
-            began = time.monotonic()
+            async def put(number: int) -> str | None:
+                key, began = f"{self.prefix}{number}", time.monotonic()
+                try:
+                    await kv.put(key, "", timeout=PUT_S)
+                except raftkv.errors.RaftkvError as error:
+                    return type(error).__name__
+                self.sent_at[key] = began
+                return None
+
+            writer = Writer(put, callers=CALLERS)
+            writer.start()
             try:
-                await kv.put(key, str(number), timeout=PUT_S)
-            except raftkv.errors.RaftkvError:
-                continue
-            self.acknowledged.append((began, time.monotonic()))
-            self.written[key] = number
+                yield writer
+            finally:
+                await writer.stop()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -115,26 +118,23 @@ def record(delay_ms: float) -> Iterator[str]:
 
 async def play(cluster: LocalCluster, sites: Sequence[Site], fault: str, victims: Sequence[str]) -> Round:
     """Inject a fault while clients write, and measure its effects."""
-    writers = [asyncio.create_task(site.write()) for site in sites]
-    await asyncio.sleep(WARM_S)
-    began = time.monotonic()
-    if fault == "cut":
-        others = [name for name in cluster.names if name not in victims]
-        await asyncio.to_thread(cluster.partition, f"{','.join(victims)}|{','.join(others)}")
-    else:
-        await asyncio.to_thread(cluster.kill, *victims)
-    cut_at = time.monotonic()
-    await asyncio.sleep(HOLD_S)
-    ended = time.monotonic()
-    for writer in writers:
-        writer.cancel()
-    await asyncio.gather(*writers, return_exceptions=True)
-    times = sorted(end for site in sites for _, end in site.acknowledged if began - WARM_S <= end <= ended)
-    gaps = [after - before for before, after in pairwise([*times, ended])]
+    async with AsyncExitStack() as stack:
+        writers = [await stack.enter_async_context(site.writing()) for site in sites]
+        await asyncio.sleep(WARM_S)
+        began = time.monotonic()
+        if fault == "cut":
+            others = [name for name in cluster.names if name not in victims]
+            await asyncio.to_thread(cluster.partition, f"{','.join(victims)}|{','.join(others)}")
+        else:
+            await asyncio.to_thread(cluster.kill, *victims)
+        cut_at = time.monotonic()
+        await asyncio.sleep(HOLD_S)
+        ended = time.monotonic()
+    times = (at for writer in writers for at in writer.acknowledged_at)
     return Round(
         fault=fault,
-        outage_ms=round(1000 * max(gaps, default=ended - began), 1),
-        halves=sum(any(begin > cut_at + OVERLAP_S for begin, _ in site.acknowledged) for site in sites),
+        outage_ms=round(1000 * longest_outage(times, since=began, until=ended).seconds, 1),
+        halves=sum(any(at > cut_at + OVERLAP_S for at in site.sent_at.values()) for site in sites),
     )
 
 
@@ -160,7 +160,7 @@ def measure_all(cluster: LocalCluster, rounds: int, *, has_sites: bool) -> tuple
     halves = [names[: len(names) // 2], names[len(names) // 2 :]] if has_sites else [names]
     for number in range(rounds):
         leader = wait_until_whole(cluster)
-        sites = [Site("-".join(half), [cluster.endpoint(name) for name in half]) for half in halves]
+        sites = [Site(f"{number}/{half[0]}/", [cluster.endpoint(name) for name in half]) for half in halves]
         if has_sites:
             fault, victims = ("cut", "kill")[number % 2], halves[number // 2 % 2]
         else:
@@ -174,10 +174,9 @@ def measure_all(cluster: LocalCluster, rounds: int, *, has_sites: bool) -> tuple
             cluster.start(victims)
         wait_until_whole(cluster)
         with raftkv.connect(list(cluster.endpoints.values())) as kv:
-            for key, written in (entry for site in sites for entry in site.written.items()):
-                value = kv.get(key)
-                lost += value is None or int(value.text) < written
-                kv.delete(key)
+            for site in sites:
+                lost += len(site.sent_at.keys() - {item.name for item in kv.range(prefix=site.prefix)})
+                kv.delete(prefix=site.prefix)
         note(f"{number + 1:>3}/{rounds} {found[-1].fault:<14} {found[-1].outage_ms:>6.0f} ms   {lost} lost")
     return found, lost
 

@@ -7,7 +7,6 @@ import shutil
 import signal
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from itertools import pairwise
 from typing import TypeVar
 
 from raftkv.errors import RaftkvError
@@ -59,9 +58,3 @@ def run(
 def say(text: str) -> None:
     sys.stdout.write(text + "\n")
     sys.stdout.flush()
-
-
-def longest_pause_s(acknowledged: Iterable[float], since: float, until: float) -> float:
-    """The longest time between two acknowledgements, on `time.monotonic()`."""
-    times = [since, *(at for at in acknowledged if since < at < until), until]
-    return max(later - earlier for earlier, later in pairwise(times))

@@ -21,7 +21,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.lab.cluster import LocalCluster
-from tests.compat.stores import longest_pause_s, run, say
+from raftkv.lab.drill.measuring import longest_outage
+from tests.compat.stores import run, say
 from tests.compat.systems import COMMANDS
 from tests.kubernetes.control_plane import ApiError, ControlPlane, install
 from tests.kubernetes.load import Load, add_machine, deploy, placed
@@ -105,7 +106,7 @@ class Show:
             done.result()
         time.sleep(max(0.0, began + round_s - time.monotonic()))
         return Outcome(
-            pause_s=longest_pause_s(list(self.load.acknowledged.values()), began, time.monotonic()),
+            pause_s=longest_outage(list(self.load.acknowledged.values()), since=began, until=time.monotonic()).seconds,
             refused=len(self.load.refused) - refused,
             pods_s=placed_at - began,
             ended=[*ended, *self.plane.restart_ended()],

@@ -17,13 +17,13 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import Future
-from itertools import pairwise
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from raftkv import aio
 from raftkv.client import KeyValue
 from raftkv.errors import Outcome, RequestError
+from raftkv.lab.drill.measuring import longest_outage
 from raftkv.lab.linearizability.history import Operation, Recorder
 
 KEYS = ("a", "b", "c")
@@ -106,8 +106,7 @@ class Clients:
 
     def longest_gap_s(self, since: float) -> float:
         """The longest time without a successful operation since this moment."""
-        marks = [since, *self._successes[bisect_left(self._successes, since) :], time.monotonic()]
-        return max(later - earlier for earlier, later in pairwise(marks))
+        return longest_outage(self._successes, since=since, until=time.monotonic()).seconds
 
     def last_write_everywhere(self) -> None:
         """Write through every node. Raises RequestError if one does not serve."""

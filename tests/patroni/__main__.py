@@ -22,7 +22,8 @@ from pathlib import Path
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
-from tests.compat.stores import longest_pause_s, run, say
+from raftkv.lab.drill.measuring import longest_outage
+from tests.compat.stores import run, say
 from tests.compat.systems import COMMANDS
 from tests.patroni.servers import Server, Writer, find_programs, install
 from tests.support import wait_for
@@ -69,7 +70,9 @@ class Show:
         time.sleep(ROUND_S)
         return Outcome(
             demotions=self._demotions() - demotions,
-            pause_s=longest_pause_s(list(self._writer.acknowledged.values()), began, time.monotonic()),
+            pause_s=longest_outage(
+                list(self._writer.acknowledged.values()), since=began, until=time.monotonic()
+            ).seconds,
             has_moved=self.primary is not before,
         )
 

@@ -40,7 +40,7 @@ def show_prompt(cluster: LocalCluster, traffic: Traffic) -> None:
     click.echo("\nThe cluster keeps running under a light load. `help` lists the commands.")
     click.echo(f"Web page with the state of the cluster and buttons for faults: http://{endpoints[0]}/")
     click.echo(f"From another shell: export RAFTKV_ENDPOINTS={','.join(endpoints)}")
-    traffic.pause_s = _TRAFFIC_PAUSE_S
+    traffic.writer.pause_s = _TRAFFIC_PAUSE_S
     traffic.start()
     while True:
         try:

@@ -1,10 +1,8 @@
-"""Computes outages and the data for charts from the recorded operations of a drill round. All functions of this module
-are pure.
-"""
+"""Pure functions that compute outages, and the data for the chart of a drill round."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -29,7 +27,7 @@ class Bin:
 
 @dataclass(frozen=True, kw_only=True)
 class Gap:
-    """A period without a successful operation, in seconds on the clock of the history."""
+    """A period without a successful operation, in seconds."""
 
     start: float
     end: float
@@ -39,19 +37,24 @@ class Gap:
         return self.end - self.start
 
 
-def outage(operations: Sequence[Operation], op: str, *, since: float, until: float) -> Gap:
-    """Return the longest outage that overlaps the interval from ``since`` to ``until``.
+def longest_outage(successes: Iterable[float], *, since: float, until: float) -> Gap:
+    """Return the longest gap between the times of two successes that overlaps the interval from `since` to `until`.
 
-    An outage lasts from one successful operation to the next. The first outage can begin before ``since``, and the last
-    outage can end after ``until``. If no operation succeeded before ``since``, the first outage begins at ``since``. If
-    no operation succeeded after ``until``, the last outage ends at ``until``.
+    It can begin before the interval and end after it. Without an earlier success it begins at `since`, and without a
+    later one it ends at `until`.
     """
-    returns = sorted(operation.returned for operation in operations if operation.op == op and operation.known)
-    before = [moment for moment in returns if moment <= since]
-    within = [moment for moment in returns if since < moment < until]
-    after = [moment for moment in returns if moment >= until]
+    times = sorted(successes)
+    before = [moment for moment in times if moment <= since]
+    within = [moment for moment in times if since < moment < until]
+    after = [moment for moment in times if moment >= until]
     marks = [before[-1] if before else since, *within, after[0] if after else until]
-    return max((Gap(start=earlier, end=later) for earlier, later in pairwise(marks)), key=lambda gap: gap.seconds)
+    start, end = max(pairwise(marks), key=lambda pair: pair[1] - pair[0])
+    return Gap(start=start, end=end)
+
+
+def outage(operations: Sequence[Operation], op: str, *, since: float, until: float) -> Gap:
+    """Return the longest outage of one kind of operation in a history."""
+    return longest_outage((o.returned for o in operations if o.op == op and o.known), since=since, until=until)
 
 
 def bins(operations: Sequence[Operation], *, fault_at: float, start: float, end: float) -> list[Bin]:

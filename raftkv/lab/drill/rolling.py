@@ -22,7 +22,6 @@ from raftkv.lab.cluster.access import client_of
 from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import Canary
-from raftkv.lab.drill.load import BackgroundLoad
 from raftkv.lab.drill.lock import DrillLock
 from raftkv.lab.drill.options import DrillError
 from raftkv.lab.drill.run import CHECK_LIMITS, HASH_DEADLINE_S, finish, in_thread, sweep
@@ -35,6 +34,7 @@ from raftkv.lab.drill.target import (
     wait_until_healthy,
 )
 from raftkv.lab.drill.verdict import hashes_in_words
+from raftkv.lab.drill.writer import Writer, background_load
 from raftkv.lab.errors import LabError
 from raftkv.lab.linearizability import check
 
@@ -224,13 +224,16 @@ async def _under_load(
     target = await in_thread(discover, list(cluster.endpoints.values()), cluster.tls)
     leader = await in_thread(require_healthy, target)
     endpoints = list(target.endpoints.values())
-    async with client_of(endpoints, target.tls) as client:
+    async with (
+        client_of(endpoints, target.tls) as client,
+        client_of(endpoints, target.tls, timeout_s=DEFAULT_TIMEOUT_S) as load_client,
+    ):
         if there := await client.count(prefix=PREFIX):
             raise DrillError(f"there are {there} keys under the prefix {PREFIX!r}: remove them first")
         lock = DrillLock(client)
         await lock.take()
         canary = Canary(endpoints, f"{PREFIX}canary/", tls=target.tls, timeout_s=DEFAULT_TIMEOUT_S)
-        beside = BackgroundLoad(endpoints, f"{PREFIX}load/", tls=target.tls, timeout_s=DEFAULT_TIMEOUT_S)
+        beside = background_load(load_client, f"{PREFIX}load/")
         steps = Steps(cluster=cluster, target=target, command=command, kill_leader=kill_leader, tell=tell, names=names)
         try:
             return await _take_and_judge(steps, leader, canary, beside, load)
@@ -238,7 +241,7 @@ async def _under_load(
             await finish(_clean(client, lock, canary, beside))
 
 
-async def _take_and_judge(steps: Steps, leader: str, canary: Canary, beside: BackgroundLoad, load: float) -> Rolling:
+async def _take_and_judge(steps: Steps, leader: str, canary: Canary, beside: Writer, load: float) -> Rolling:
     found = Rolling()
     canary.start()
     if load:
@@ -252,8 +255,8 @@ async def _take_and_judge(steps: Steps, leader: str, canary: Canary, beside: Bac
     await canary.read_everything()
     operations = canary.operations
     end = max(operation.returned for operation in operations if not operation.unknown)
-    found.requests, found.load_requests = len(operations), beside.done + beside.failed.total()
-    found.failed = canary.errors + beside.failed
+    found.requests, found.load_requests = len(operations), beside.acknowledged + beside.errors.total()
+    found.failed = canary.errors + beside.errors
     found.write_outage_s = measuring.outage(operations, "put", since=began_at, until=end).seconds
     found.read_outage_s = measuring.outage(operations, "get", since=began_at, until=end).seconds
     found.lost = await canary.lost_writes()
@@ -273,8 +276,8 @@ async def _served(canary: Canary, deadline_s: float) -> bool:
     )
 
 
-async def _clean(client: aio.AsyncClient, lock: DrillLock, canary: Canary, beside: BackgroundLoad) -> None:
-    await beside.close()
+async def _clean(client: aio.AsyncClient, lock: DrillLock, canary: Canary, beside: Writer) -> None:
+    await beside.stop()
     await canary.close()
     try:
         await sweep(client, PREFIX)

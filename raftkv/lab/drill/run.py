@@ -15,12 +15,12 @@ from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import Canary
 from raftkv.lab.drill.faults import Breaker
 from raftkv.lab.drill.leader_tracker import LeaderTracker
-from raftkv.lab.drill.load import BackgroundLoad
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
 from raftkv.lab.drill.report import keep_result
 from raftkv.lab.drill.target import Target, common_hash, require_healthy, wait_until_healthy, wait_until_redundant
 from raftkv.lab.drill.verdict import Mark, Round, hashes_in_words, judge
+from raftkv.lab.drill.writer import Writer, background_load
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
 
@@ -34,6 +34,8 @@ HEALTHY_DEADLINE_S = 30.0
 HASH_DEADLINE_S = 20.0
 CHECK_LIMITS = CheckLimits(seconds=30.0)
 LOOK_S = 0.1
+LOAD_TIMEOUT_S = 3.0
+FULL_LOAD_S = 2.0
 CLEAN_TIMEOUT_S = 20.0
 EMPTY_SWEEPS = 3
 SWEEP_PAUSE_S = 0.2
@@ -95,7 +97,8 @@ class Drill:
             await lock.take()
             try:
                 await self._require_empty(client)
-                await self._all_rounds(client, lock)
+                async with client_of(self._endpoints, self._target.tls, timeout_s=LOAD_TIMEOUT_S) as load_client:
+                    await self._all_rounds(client, load_client, lock)
             finally:
                 await finish(self._clean(client, lock))
 
@@ -129,8 +132,8 @@ class Drill:
         except RequestError as error:
             self.left_behind.append(f"the key {KEY} could not be removed: {error}")
 
-    async def _all_rounds(self, client: aio.AsyncClient, lock: DrillLock) -> None:
-        load = BackgroundLoad(self._endpoints, f"{self._options.prefix}load/", tls=self._target.tls)
+    async def _all_rounds(self, client: aio.AsyncClient, load_client: aio.AsyncClient, lock: DrillLock) -> None:
+        load = background_load(load_client, f"{self._options.prefix}load/")
         try:
             rate = await self._load_rate(load)
             if rate:
@@ -144,15 +147,15 @@ class Drill:
                     self._observer.finished(found)
                     await client.delete(prefix=self._prefix_of(found), timeout=CLEAN_TIMEOUT_S)
         finally:
-            await load.close()
+            await load.stop()
 
-    async def _load_rate(self, load: BackgroundLoad) -> float:
+    async def _load_rate(self, load: Writer) -> float:
         match self._options.load:
             case str(word) if word == IDLE:
                 return 0.0
             case str(word) if word == HALF:
                 self._observer.phase("measuring how many writes the cluster accepts, to load it with half of them")
-                return await load.full_rate() / 2
+                return await load.full_rate(FULL_LOAD_S) / 2
             case rate:
                 return float(rate)
 

@@ -11,22 +11,24 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from array import array
 from bisect import bisect_left
-from collections.abc import Sequence
-from concurrent.futures import Future
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from raftkv.errors import Outcome, RequestError
 from raftkv.lab.cluster.access import client_of
+from raftkv.lab.drill.measuring import longest_outage
+from raftkv.lab.drill.writer import Writer
 from raftkv.net.client_tls import ClientTls
 
 PREFIX = "demo/"
 _CONNECT_DEADLINE_S = 10.0
 _CALL_TIMEOUT_S = 5.0
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,21 +77,14 @@ class Traffic:
     ) -> None:
         self._endpoints = tuple(endpoints)
         self._tls = tls
-        self._writers = writers
-        self.pause_s = pause_s
+        self.writer = Writer(self._put, callers=writers, pause_s=pause_s)
         self._timeout_s = timeout_s
         self._acknowledged: dict[str, str] = {}
         self._unknown: dict[str, str] = {}
-        self._in_flight: dict[str, str] = {}
         self._refused = 0
-        # The times of the acknowledgements are in ascending order, because all writers share one event loop.
-        self._ack_times = array("d")
-        self._next = 0
-        self._going = threading.Event()
         self._closed = False
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="traffic", daemon=True)
-        self._work: Future[None] | None = None
         self._client: Any = None
 
     def __enter__(self) -> Self:
@@ -105,7 +100,6 @@ class Traffic:
         if self._closed:
             return
         self._closed = True
-        self._going.clear()
         with suppress(RequestError, TimeoutError):
             self._call(self._close_client(), _CALL_TIMEOUT_S)
         self._close_loop()
@@ -114,21 +108,15 @@ class Traffic:
 
     def start(self) -> None:
         """Start the writers, unless they are already running."""
-        if not self._going.is_set():
-            self._going.set()
-            self._work = asyncio.run_coroutine_threadsafe(self._write_all(), self._loop)
+        self._call(self._start(), _CALL_TIMEOUT_S)
 
     def stop(self) -> None:
         """Stop the writers, and wait for the puts in progress."""
-        self._going.clear()
-        if self._work is not None:
-            self._work.result(self._timeout_s + _CALL_TIMEOUT_S)
-            self._work = None
+        self._call(self.writer.stop(), self._timeout_s + _CALL_TIMEOUT_S)
 
     def check(self) -> None:
-        """If an unexpected exception has ended a writer, raise this exception."""
-        if self._work is not None and self._work.done():
-            self._work.result()
+        """Raise the exception that has ended a writer, if there is one."""
+        self.writer.check()
 
     # Results
 
@@ -144,24 +132,20 @@ class Traffic:
         """Return the number of writes that were acknowledged since ``moment``, which is a value of
         ``time.monotonic()``.
         """
-        return len(self._ack_times) - bisect_left(self._ack_times, moment)
+        return self.writer.acknowledged_since(moment)
 
     def longest_gap_s(self, since: float) -> float:
-        """Return the outage as clients see it, which is the longest time without an acknowledged write since `since`.
-
-        While the writers are running, the time from the last acknowledged write until now also counts as an outage. If
-        an outage began before `since`, only the part after `since` counts.
-        """
-        times = self._ack_times[bisect_left(self._ack_times, since) :]
-        marks = [since, *times, time.monotonic()] if self._going.is_set() else [since, *times]
-        return max((later - earlier for earlier, later in pairwise(marks)), default=0.0)
+        """Return the longest time without an acknowledged write, from `since` until now or until the writers stopped."""
+        times = self.writer.acknowledged_at[:]
+        until = time.monotonic() if self.writer.is_running else max([since, *times[-1:]])
+        return longest_outage(times, since=since, until=until).seconds
 
     def rates(self, *, bins: int, bin_s: float) -> list[int]:
         """Return the number of acknowledged writes in each of the last ``bins`` intervals of ``bin_s`` seconds, oldest
         first.
         """
         end = time.monotonic()
-        edges = [bisect_left(self._ack_times, end - bin_s * number) for number in range(bins, -1, -1)]
+        edges = [bisect_left(self.writer.acknowledged_at, end - bin_s * number) for number in range(bins, -1, -1)]
         return [later - earlier for earlier, later in pairwise(edges)]
 
     def read_back(self, *, deadline_s: float = 30.0) -> Verdict:
@@ -171,7 +155,7 @@ class Traffic:
         Raises:
             RequestError: the keys cannot be read.
         """
-        assert not self._in_flight, f"{len(self._in_flight)} writes in flight: stop writing before you judge"
+        assert not self.writer.is_running, "stop writing before you judge"
         there = self._call(self._read_all(), deadline_s)
         unknown_applied = sum(there.get(key) == value for key, value in self._unknown.items())
         return Verdict(
@@ -188,32 +172,24 @@ class Traffic:
         return await client_of(self._endpoints, self._tls, timeout_s=_CALL_TIMEOUT_S).__aenter__()
 
     async def _close_client(self) -> None:
-        if self._work is not None:
-            await asyncio.wrap_future(self._work)
+        await self.writer.stop()
         await self._client.__aexit__(None, None, None)
 
-    async def _write_all(self) -> None:
-        async with asyncio.TaskGroup() as group:
-            for _ in range(self._writers):
-                group.create_task(self._write())
+    async def _start(self) -> None:
+        self.writer.start()
 
-    async def _write(self) -> None:
-        while self._going.is_set():
-            self._next += 1
-            key, value = f"{PREFIX}{self._next:09}", f"value of write {self._next}"
-            self._in_flight[key] = value
-            try:
-                await self._client.put(key, value, timeout=self._timeout_s)
-            except RequestError as error:
-                if error.outcome is Outcome.NOT_APPLIED:
-                    self._refused += 1
-                else:
-                    self._unknown[key] = value
+    async def _put(self, number: int) -> str | None:
+        key, value = f"{PREFIX}{number:09}", f"value of write {number}"
+        try:
+            await self._client.put(key, value, timeout=self._timeout_s)
+        except RequestError as error:
+            if error.outcome is Outcome.NOT_APPLIED:
+                self._refused += 1
             else:
-                self._acknowledged[key] = value
-                self._ack_times.append(time.monotonic())
-            del self._in_flight[key]
-            await asyncio.sleep(self.pause_s)
+                self._unknown[key] = value
+            return type(error).__name__
+        self._acknowledged[key] = value
+        return None
 
     async def _read_all(self) -> dict[str, str]:
         there: dict[str, str] = {}
@@ -221,14 +197,10 @@ class Traffic:
             there[item.key.decode()] = item.value.decode()
         return there
 
-    def _call(self, work: Any, deadline_s: float) -> Any:
-        return asyncio.run_coroutine_threadsafe(_as_coroutine(work), self._loop).result(deadline_s)
+    def _call(self, work: Coroutine[Any, Any, T], deadline_s: float) -> T:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result(deadline_s)
 
     def _close_loop(self) -> None:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(_CALL_TIMEOUT_S)
         self._loop.close()
-
-
-async def _as_coroutine(work: Any) -> Any:
-    return await work

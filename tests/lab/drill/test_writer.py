@@ -1,0 +1,52 @@
+"""The writer of the demo, of drills and of benchmarks, with puts that reach no cluster."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from raftkv.lab.drill.writer import Writer
+from tests.support import eventually
+
+
+async def test_a_writer_records_acknowledgements_and_counts_errors() -> None:
+    async def put(number: int) -> str | None:
+        await asyncio.sleep(0)
+        return None if number <= 5 else "no leader"
+
+    writer = Writer(put, callers=3)
+
+    writer.start()
+    await eventually(lambda: writer.errors["no leader"] >= 3)
+    await writer.stop()
+
+    assert writer.acknowledged == writer.acknowledged_since(0.0) == 5
+
+
+async def test_a_writer_that_stops_waits_for_the_put_in_progress() -> None:
+    sent, answered = asyncio.Event(), asyncio.Event()
+
+    async def put(_number: int) -> None:
+        sent.set()
+        await answered.wait()
+
+    writer = Writer(put)
+    writer.start()
+    await sent.wait()
+
+    asyncio.get_running_loop().call_soon(answered.set)
+    await writer.stop()
+
+    assert writer.acknowledged == 1
+
+
+async def test_a_writer_raises_the_exception_that_ended_a_caller() -> None:
+    async def put(_number: int) -> None:
+        raise ZeroDivisionError
+
+    writer = Writer(put)
+    writer.start()
+
+    with pytest.raises(ZeroDivisionError):
+        await eventually(writer.check)
