@@ -122,6 +122,6 @@ def assert_same_data(cluster: LocalCluster) -> None:
         lambda: all(status_of(endpoint).header.revision >= revision for endpoint in cluster.endpoints.values()),
         timeout_s=DEADLINE_S,
     )
-    hashes = common_hash(target_of(cluster), deadline_s=DEADLINE_S)
+    hashes = common_hash(cluster.endpoints, cluster.tls, deadline_s=DEADLINE_S)
     assert all(isinstance(found, KvHash) for found in hashes.values()), hashes
     assert len(set(hashes.values())) == 1, hashes

@@ -261,14 +261,15 @@ def _run(
     from raftkv.lab.drill.guard import start_guard
     from raftkv.lab.drill.run import Drill
     from raftkv.lab.drill.verdict import is_passed
-    from raftkv.lab.drill.view import progress, table
+    from raftkv.lab.drill.view import Progress, open_view, table
 
     guard = start_guard(cluster.directory) if cluster is not None else None
     trouble: RaftkvError | None = None
     signalled = threading.Event()
+    console = Console(stderr=True)
     try:
-        with progress(Console(stderr=True)) as observer:
-            drill = Drill(options, target, breaker, observer)
+        with open_view(console, is_live=console.is_terminal) as view:
+            drill = Drill(options, target, breaker, Progress(view))
             try:
                 with suppress(asyncio.CancelledError):
                     asyncio.run(_until_signalled(drill, signalled))

@@ -16,11 +16,14 @@ from types import FrameType
 from typing import Self
 
 from rich.console import Console
+from rich.text import Text
 
-from raftkv.lab.cluster import SERVE, LocalCluster, probe
+from raftkv.lab.cluster import SERVE, LocalCluster
 from raftkv.lab.cluster.probe import KvHash, NodeAnswer
-from raftkv.lab.drill.demo_view import Board, LiveView, PlainView, View, in_words
+from raftkv.lab.drill.demo_view import board, in_words
+from raftkv.lab.drill.target import common_hash
 from raftkv.lab.drill.traffic import Traffic
+from raftkv.lab.drill.view import View, open_view
 from raftkv.lab.errors import LabError
 
 _NODES = 3
@@ -56,8 +59,8 @@ def run(
     flags = ("--enable-drills",) if command == SERVE else ()
     with _signals_end_us(), ExitStack() as stack:
         cluster = stack.enter_context(LocalCluster.temporary(nodes=_NODES, command=command, proxy=proxy, flags=flags))
-        with LiveView(console) if prompt else PlainView(console) as view:
-            view.step(f"starting {_NODES} nodes in {cluster.directory}")
+        with open_view(console, is_live=prompt is not None) as view:
+            view.step(Text(f"starting {_NODES} nodes in {cluster.directory}"))
             cluster.up()
             traffic = stack.enter_context(Traffic(list(cluster.endpoints.values()), tls=cluster.tls))
             good = Story(cluster, traffic, view).tell()
@@ -77,10 +80,10 @@ class Story:
 
     def tell(self) -> bool:
         """Run the demo. Returns whether no acknowledged write was lost and all nodes have the same data."""
-        self.view.step(f"{self.cluster.wait_for_leader()} is the leader; 8 writers put new keys with the Python client")
+        self._say(f"{self.cluster.wait_for_leader()} is the leader; 8 writers put new keys with the Python client")
         self.traffic.start()
         self._watch(until=lambda: False, deadline_s=_BEFORE_S)
-        self.view.step(f"{self.traffic.counts.acknowledged:,} writes acknowledged, {self.traffic.rate():,.0f} a second")
+        self._say(f"{self.traffic.counts.acknowledged:,} writes acknowledged, {self.traffic.rate():,.0f} a second")
         leader = self.cluster.wait_for_leader()  # Leadership might have moved after the start of the writes.
         successor = self._kill_leader(leader)
         if successor is None:
@@ -97,15 +100,15 @@ class Story:
         moment = time.monotonic()
         self.cluster.kill(leader)
         dead = time.monotonic()
-        self.view.step(f"[bold red]kill -9[/] {pid}: killed the leader, {leader}")
+        self._say(f"[bold red]kill -9[/] {pid}: killed the leader, {leader}")
         back = self._watch(until=lambda: self._goes_on(dead), deadline_s=_RECOVERY_DEADLINE_S)
         if not back:
-            self.view.step(f"[bold red]writes did not continue within {_RECOVERY_DEADLINE_S:g} s[/]")
+            self._say(f"[bold red]writes did not continue within {_RECOVERY_DEADLINE_S:g} s[/]")
             return None
         self._watch(until=lambda: False, deadline_s=_AFTER_S)
         outage_ms = self.traffic.longest_gap_s(moment) * 1000
         successor = self.cluster.wait_for_leader(other_than=leader)
-        self.view.step(
+        self._say(
             f"{successor} is the new leader; the longest time without an acknowledged write was [bold]{outage_ms:,.0f} ms[/], "
             f"{self._unknown_in_words()}"
         )
@@ -121,39 +124,38 @@ class Story:
         missed = max(self._applied().values(), default=0)
         done = self._watch(until=lambda: self._applied().get(name, 0) >= missed, deadline_s=_CATCH_UP_DEADLINE_S)
         if not done:
-            self.view.step(f"[bold red]{name} did not catch up within {_CATCH_UP_DEADLINE_S:g} s[/]")
+            self._say(f"[bold red]{name} did not catch up within {_CATCH_UP_DEADLINE_S:g} s[/]")
             return False
-        self.view.step(
-            f"{name} was restarted and caught up within {time.monotonic() - start:.1f} s while writes continued"
-        )
+        self._say(f"{name} was restarted and caught up within {time.monotonic() - start:.1f} s while writes continued")
         return True
 
     def _judge(self) -> bool:
         """Check that every acknowledged write can be read, and that all nodes have the same hash."""
         verdict = self.traffic.read_back()
         for line in in_words(verdict):
-            self.view.step(line)
+            self._say(line)
         return self._hashes_agree() and verdict.good
 
     def _hashes_agree(self) -> bool:
-        """Wait until all nodes have the same hash. Returns whether all nodes had the same hash before the deadline."""
-        hashes: dict[str, KvHash | str] = {}
-
-        def equal() -> bool:
-            hashes.update(probe.hashes(self.cluster.endpoints, tls=self.cluster.tls))
-            return len(set(hashes.values())) == 1 and all(isinstance(value, KvHash) for value in hashes.values())
-
-        agreed = self._watch(until=equal, deadline_s=_CATCH_UP_DEADLINE_S)
+        answers = [node.answer for node in self.cluster.status()]
+        latest = max((answer.revision for answer in answers if isinstance(answer, NodeAnswer)), default=0)
+        hashes = common_hash(
+            self.cluster.endpoints, self.cluster.tls, revision_min=latest, deadline_s=_CATCH_UP_DEADLINE_S
+        )
+        agreed = len(set(hashes.values())) == 1 and all(isinstance(value, KvHash) for value in hashes.values())
         if agreed:
             value = next(value for value in hashes.values() if isinstance(value, KvHash))
-            self.view.step(f"all nodes have the same hash {value.value:08x} at revision {value.revision:,}")
+            self._say(f"all nodes have the same hash {value.value:08x} at revision {value.revision:,}")
         else:
-            self.view.step(f"[bold red]the nodes have different data[/]: {hashes}")
+            self._say(f"[bold red]the nodes have different data[/]: {hashes}")
         return agreed
 
     def _applied(self) -> dict[str, int]:
         answers = {node.name: node.answer for node in self.cluster.status()}
         return {name: answer.applied_index for name, answer in answers.items() if isinstance(answer, NodeAnswer)}
+
+    def _say(self, markup: str) -> None:
+        self.view.step(Text.from_markup(markup))
 
     def _unknown_in_words(self) -> str:
         unknown = self.traffic.counts.unknown
@@ -168,19 +170,9 @@ class Story:
             self.traffic.check()
             if until():
                 return True
-            self.view.board(lambda: board_of(self.cluster, self.traffic))
+            self.view.state(lambda: board(self.cluster, self.traffic))
             time.sleep(_LOOK_S)
         return False
-
-
-def board_of(cluster: LocalCluster, traffic: Traffic) -> Board:
-    """Return the current state of the cluster and of the writes, for display."""
-    return Board(
-        nodes=cluster.status(deadline_s=0.2),
-        counts=traffic.counts,
-        rate=traffic.rate(),
-        history=traffic.rates(bins=60, bin_s=0.1),
-    )
 
 
 class Reviver:

@@ -1,101 +1,23 @@
-"""Prints the progress of the demo. On a terminal, the state of the cluster is updated in place; otherwise, plain lines
-are printed.
-"""
+"""Renders the state of the demo's cluster and writes, and its verdict."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from types import TracebackType
-from typing import Protocol, Self
+from collections.abc import Sequence
 
-from rich.console import Console, Group, RenderableType
-from rich.live import Live
+from rich.console import Group, RenderableType
 from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
-from raftkv.lab.cluster import NodeStatus
+from raftkv.lab.cluster import LocalCluster, NodeStatus
 from raftkv.lab.cluster.probe import NodeAnswer
-from raftkv.lab.drill.traffic import Counts, Verdict
-
-_BARS = " ▁▂▃▄▅▆▇█"
-_REFRESH_PER_S = 10
+from raftkv.lab.drill.traffic import Traffic, Verdict
+from raftkv.lab.drill.view import sparkline
 
 
-@dataclass(frozen=True, kw_only=True)
-class Board:
-    """The state of the cluster and of the writes at one moment."""
-
-    nodes: Sequence[NodeStatus]
-    counts: Counts
-    rate: float
-    history: Sequence[int]
-
-
-class View(Protocol):
-    """The interface of a class that shows the progress of the demo."""
-
-    def __enter__(self) -> Self: ...
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None: ...
-
-    def step(self, text: str) -> None:
-        """Print a line that describes a step."""
-
-    def board(self, look: Callable[[], Board]) -> None:
-        """Show the current state that `look` returns, but only if the view can update its output."""
-
-
-class PlainView:
-    """Prints one line for each step, with the seconds since the start."""
-
-    def __init__(self, console: Console) -> None:
-        self._console = console
-        self._start = time.monotonic()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        pass
-
-    def step(self, text: str) -> None:
-        shown = Text.from_markup(text).plain
-        self._console.print(
-            f"{time.monotonic() - self._start:5.1f}s  {shown}", highlight=False, markup=False, soft_wrap=True
-        )
-
-    def board(self, look: Callable[[], Board]) -> None:
-        """Do nothing, because plain output cannot be updated in place."""
-
-
-class LiveView:
-    """Prints each step above a table with the state of the cluster, which is updated several times a second."""
-
-    def __init__(self, console: Console) -> None:
-        self._live = Live(console=console, refresh_per_second=_REFRESH_PER_S, transient=True)
-        self._start = time.monotonic()
-
-    def __enter__(self) -> Self:
-        self._live.__enter__()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._live.__exit__(kind, error, trace)
-
-    def step(self, text: str) -> None:
-        self._live.console.print(f"[dim]{time.monotonic() - self._start:5.1f}s[/]  {text}", highlight=False)
-
-    def board(self, look: Callable[[], Board]) -> None:
-        board = look()
-        self._live.update(Group(Text(), node_table(board.nodes), Text(), traffic_line(board)))
+def board(cluster: LocalCluster, traffic: Traffic) -> RenderableType:
+    """Return the current state of the nodes and of the writes."""
+    return Group(Text(), node_table(cluster.status(deadline_s=0.2)), Text(), traffic_line(traffic))
 
 
 def node_table(nodes: Sequence[NodeStatus]) -> RenderableType:
@@ -109,13 +31,11 @@ def node_table(nodes: Sequence[NodeStatus]) -> RenderableType:
     return table
 
 
-def traffic_line(board: Board) -> RenderableType:
+def traffic_line(traffic: Traffic) -> RenderableType:
     """Return the number of writes per second, a bar chart of the last seconds, and the outcomes of all writes."""
-    highest = max([*board.history, 1])
-    bars = "".join(_BARS[round(number / highest * (len(_BARS) - 1))] for number in board.history)
-    counts = board.counts
+    bars, counts = sparkline(traffic.rates(bins=60, bin_s=0.1)), traffic.counts
     return Text.from_markup(
-        f"  [green]{bars}[/]  {board.rate:,.0f} writes/s\n"
+        f"  [green]{bars}[/]  {traffic.rate():,.0f} writes/s\n"
         f"  [bold]{counts.acknowledged:,}[/] acknowledged   {counts.unknown:,} of unknown outcome   "
         f"{counts.refused:,} refused"
     )

@@ -262,7 +262,8 @@ async def _take_and_judge(steps: Steps, leader: str, canary: Canary, beside: Wri
     found.lost = await canary.lost_writes()
     verdict = await in_thread(lambda: check(operations, limits=CHECK_LIMITS))
     found.linearizable = verdict.judgement.value
-    found.hashes = hashes_in_words(await in_thread(lambda: common_hash(steps.target, deadline_s=HASH_DEADLINE_S)))
+    hashes = await in_thread(lambda: common_hash(steps.target.endpoints, steps.target.tls, deadline_s=HASH_DEADLINE_S))
+    found.hashes = hashes_in_words(hashes)
     return found
 
 

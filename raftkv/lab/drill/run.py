@@ -281,7 +281,7 @@ class Drill:
         found.bins = measuring.bins(operations, fault_at=fault_at, start=start, end=end)
 
     def _hashes(self) -> Mapping[str, KvHash | str]:
-        return common_hash(self._target, deadline_s=HASH_DEADLINE_S)
+        return common_hash(self._target.endpoints, self._target.tls, deadline_s=HASH_DEADLINE_S)
 
     def _healthy(self) -> str:
         return wait_until_healthy(self._target, deadline_s=HEALTHY_DEADLINE_S)

@@ -182,17 +182,20 @@ def look(target: Target) -> tuple[str, str]:
     return "", next((name for name, answer in found.items() if answer.member_id == leader_id), "")
 
 
-def common_hash(target: Target, *, deadline_s: float) -> Mapping[str, probe.KvHash | str]:
+def common_hash(
+    endpoints: Mapping[str, str], tls: ClientTls | None, *, revision_min: int = 0, deadline_s: float
+) -> Mapping[str, probe.KvHash | str]:
     """Return the hash of every node at a revision that all nodes have reached, or the reason why a node has no hash.
 
-    Other clients might write to the cluster during this call. If the nodes have compacted their history at different
-    revisions, the hashes are requested again.
+    Other clients might write meanwhile. Asks again while a node is behind `revision_min`, or the nodes have compacted
+    their history at different revisions.
     """
     end = time.monotonic() + deadline_s
     while True:
-        answers = probe.statuses(target.endpoints, tls=target.tls, deadline_s=CALL_TIMEOUT_S)
+        answers = probe.statuses(endpoints, tls=tls, deadline_s=CALL_TIMEOUT_S)
         known = [answer.revision for answer in answers.values() if isinstance(answer, probe.NodeAnswer)]
-        hashes = probe.hashes(target.endpoints, tls=target.tls, revision=min(known, default=0), deadline_s=deadline_s)
+        revision = max(min(known, default=0), revision_min)
+        hashes = probe.hashes(endpoints, tls=tls, revision=revision, deadline_s=deadline_s)
         found = [answer for answer in hashes.values() if isinstance(answer, probe.KvHash)]
         is_comparable = len(found) == len(hashes) and len({answer.compact_revision for answer in found}) == 1
         if is_comparable or time.monotonic() > end:

@@ -1,89 +1,106 @@
-"""Shows the progress of a drill, and then a table with its results.
+"""Shows the progress of the demo or of a drill, and the table with a drill's results.
 
-On a terminal, one line is updated with the current step and the clients' operations per second. Without a terminal,
-each step is printed on a new line. Everything except the table of results is written to standard error.
+Each step is printed on a line of its own. On a terminal, the current state is updated in place below these lines.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import Protocol
 
-from rich.console import Console
+from rich.console import Console, RenderableType
 from rich.live import Live
 from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
 from raftkv.lab.drill.report import errors_in_words, milliseconds
-from raftkv.lab.drill.run import Observer
 from raftkv.lab.drill.verdict import Round
 
 SPARKS = " ▁▂▃▄▅▆▇█"
 SPARKS_SHOWN = 40
+REFRESH_PER_S = 10
 
 
-@contextmanager
-def progress(console: Console) -> Iterator[Observer]:
-    """Return a view that updates its output on a terminal, and otherwise a view that only prints lines."""
-    if not console.is_terminal:
-        yield PlainView(console)
-        return
-    with Live(console=console, transient=True) as live:
-        yield LiveView(console, live)
+class View(Protocol):
+    is_live: bool
+
+    def step(self, text: Text) -> None:
+        """Print a permanent line, with the seconds since the start."""
+
+    def state(self, render: Callable[[], RenderableType]) -> None:
+        """Show the current state. Only a live view calls `render`."""
 
 
 class PlainView:
-    """Prints a new line for each step."""
+    is_live = False
 
     def __init__(self, console: Console) -> None:
         self._console = console
         self._began = time.monotonic()
 
-    def phase(self, text: str) -> None:
-        self._say(text)
+    def step(self, text: Text) -> None:
+        self._console.print(Text(f"{time.monotonic() - self._began:5.1f}s  {text.plain}"), soft_wrap=True)
 
-    def rates(self, reads: float, writes: float) -> None:
-        """Do nothing, because plain output does not show rates."""
-
-    def finished(self, found: Round) -> None:
-        self._say(in_one_line(found))
-
-    def _say(self, text: str) -> None:
-        self._console.print(
-            f"{time.monotonic() - self._began:6.1f}s  {text}", markup=False, highlight=False, soft_wrap=True
-        )
+    def state(self, render: Callable[[], RenderableType]) -> None:
+        pass
 
 
 class LiveView:
-    """Updates one line with the current step, and prints a permanent line for each round."""
+    is_live = True
 
-    def __init__(self, console: Console, live: Live) -> None:
-        self._console = console
+    def __init__(self, live: Live) -> None:
         self._live = live
-        self._text = ""
-        self._sum: list[float] = []
-        self._reads = self._writes = 0.0
+        self._began = time.monotonic()
+
+    def step(self, text: Text) -> None:
+        self._live.console.print(Text.assemble((f"{time.monotonic() - self._began:5.1f}s", "dim"), "  ", text))
+
+    def state(self, render: Callable[[], RenderableType]) -> None:
+        self._live.update(render())
+
+
+@contextmanager
+def open_view(console: Console, *, is_live: bool) -> Iterator[View]:
+    if not is_live:
+        yield PlainView(console)
+        return
+    with Live(console=console, refresh_per_second=REFRESH_PER_S, transient=True) as live:
+        yield LiveView(live)
+
+
+def sparkline(values: Sequence[float]) -> str:
+    highest = max(values, default=0) or 1
+    return "".join(SPARKS[round(value / highest * (len(SPARKS) - 1))] for value in values)
+
+
+class Progress:
+    """Shows the phases of a drill: in place and with the clients' rates in a live view, and otherwise one per line."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._text = self._rates = ""
+        self._sums: list[float] = []
 
     def phase(self, text: str) -> None:
         self._text = text
-        self._show()
+        if not self._view.is_live:
+            self._view.step(Text(text))
+        self._view.state(self._spinner)
 
     def rates(self, reads: float, writes: float) -> None:
-        self._reads, self._writes = reads, writes
-        self._sum = [*self._sum, reads + writes][-SPARKS_SHOWN:]
-        self._show()
+        self._sums = [*self._sums, reads + writes][-SPARKS_SHOWN:]
+        self._rates = f"  {sparkline(self._sums)}  {writes:,.0f} writes/s, {reads:,.0f} reads/s"
+        self._view.state(self._spinner)
 
     def finished(self, found: Round) -> None:
-        style = "green" if found.ok else "red"
-        self._console.print(Text(("✓ " if found.ok else "✗ ") + in_one_line(found), style=style))
+        mark = ("✓ " if found.ok else "✗ ") if self._view.is_live else ""
+        self._view.step(Text(mark + in_one_line(found), style="green" if found.ok else "red"))
 
-    def _show(self) -> None:
-        highest = max(self._sum, default=0.0) or 1.0
-        sparks = "".join(SPARKS[round(rate / highest * (len(SPARKS) - 1))] for rate in self._sum)
-        rates = f"  {sparks}  {self._writes:,.0f} writes/s, {self._reads:,.0f} reads/s" if self._sum else ""
-        self._live.update(Spinner("dots", Text(self._text + rates)))
+    def _spinner(self) -> Spinner:
+        return Spinner("dots", Text(self._text + self._rates))
 
 
 def in_one_line(found: Round) -> str:
