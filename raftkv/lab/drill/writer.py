@@ -11,6 +11,7 @@ from array import array
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from raftkv.aio import AsyncClient
 from raftkv.errors import RequestError
@@ -49,6 +50,7 @@ class Writer:
         self._numbers = itertools.count(1)
         self._interval_s = self._next_at = 0.0
         self._work: list[asyncio.Task[None]] = []
+        self._stopped = asyncio.Event()
         self.pause_s = pause_s
         self.is_running = False
         self.acknowledged = 0
@@ -61,11 +63,13 @@ class Writer:
         self._interval_s, self._next_at = 1 / rate, time.monotonic()
         if not self.is_running:
             self.is_running = True
+            self._stopped.clear()
             self._work = [asyncio.create_task(self._call()) for _ in range(self._callers)]
 
     async def stop(self) -> None:
         """Wait for the puts in progress. A cancelled put could still be applied after the keys were cleaned up."""
         self.is_running = False
+        self._stopped.set()
         await asyncio.gather(*self._work)
 
     def check(self) -> None:
@@ -87,8 +91,7 @@ class Writer:
         return rate
 
     async def _call(self) -> None:
-        while self.is_running:
-            await self._turn()
+        while await self._turn():
             error = await self._put(next(self._numbers))
             if error is None:
                 self.acknowledged += 1
@@ -99,11 +102,15 @@ class Writer:
             if pause_s := max(self.pause_s, 0.0 if error is None else PAUSE_AFTER_FAILURE_S):
                 await asyncio.sleep(pause_s)
 
-    async def _turn(self) -> None:
+    async def _turn(self) -> bool:
+        """Wait until the next write is due. Returns False as soon as the writer is stopped."""
         now = time.monotonic()
         self._next_at = max(self._next_at + self._interval_s, now - BACKLOG_S)
         if self._next_at > now:
-            await asyncio.sleep(self._next_at - now)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._next_at - now):
+                    await self._stopped.wait()
+        return self.is_running
 
 
 def background_load(client: AsyncClient, prefix: str) -> Writer:

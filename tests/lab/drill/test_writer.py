@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from raftkv.lab.drill.writer import Writer
-from tests.support import eventually
+from tests.support import WAIT_S, eventually
 
 
 async def test_a_writer_records_acknowledgements_and_counts_errors() -> None:
@@ -50,3 +50,16 @@ async def test_a_writer_raises_the_exception_that_ended_a_caller() -> None:
 
     with pytest.raises(ZeroDivisionError):
         await eventually(writer.check)
+
+
+async def test_a_writer_with_a_low_rate_stops_without_waiting_for_the_next_write() -> None:
+    async def put(_number: int) -> None:
+        pass
+
+    writer = Writer(put, callers=3)
+    writer.start(rate=1 / 3600)
+    await asyncio.sleep(0)  # The callers begin to wait.
+
+    await asyncio.wait_for(writer.stop(), WAIT_S)
+
+    assert writer.acknowledged == 0
