@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import raftkv
-from raftkv.lab.cluster import LocalCluster
+from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.faults import move_leader
 from raftkv.lab.drill.lock import KEY
-from raftkv.lab.drill.options import DrillError
-from raftkv.lab.drill.target import discover, require_healthy
+from raftkv.lab.drill.options import DrillError, Options
+from raftkv.lab.drill.run import Drill
+from raftkv.lab.drill.target import Target, discover, require_healthy
 from raftkv.storage.data_dir import FORMAT_FILE, DataDir
 from tests.lab.drill.conftest import Begin, Run, everything_is_good, last_line, wait_for_line
 from tests.support import wait_for
@@ -103,26 +106,52 @@ def test_a_remote_member_returns_after_it_has_lost_its_data(run: Run, cluster: L
     everything_is_good(cluster)
 
 
-def test_a_drill_breaks_the_leader_at_the_time_of_the_fault(begin: Begin, cluster: LocalCluster) -> None:
-    endpoints = list(cluster.endpoints.values())
-    for _ in range(3):  # On a busy host, the leadership can move back before the fault.
-        process = begin("--endpoints", ",".join(endpoints), "--fault", "transfer", *PATIENCE, "-w", "json")
-        wait_for_line(process, "before the fault")
+def leadership(cluster: LocalCluster) -> tuple[str | None, int]:
+    """The leader and its term, or without a leader the highest term."""
+    answers = probe.statuses(cluster.endpoints, deadline_s=WAIT_S)
+    terms = {name: one.term for name, one in answers.items() if isinstance(one, probe.NodeAnswer)}
+    leader = probe.leader_of(answers)
+    return leader, max(terms.values()) if leader is None else terms[leader]
 
-        process.send_signal(signal.SIGSTOP)  # It must not finish before leadership has moved.
-        target = discover(endpoints)
-        first = require_healthy(target)
-        move_leader(target, first)
-        process.send_signal(signal.SIGCONT)
-        broken = wait_for_line(process, "breaking")
-        out, err = process.communicate(timeout=WAIT_S)
 
-        assert process.returncode == 0, (out, err)
-        if f"breaking {first}" not in broken:
-            break
-    else:
-        pytest.fail("the drill broke the node that led when it began")
-    everything_is_good(cluster)
+class LeaderMover:
+    """An observer that moves leadership during the warm-up, and a breaker that only notes its victim."""
+
+    def __init__(self, cluster: LocalCluster, target: Target) -> None:
+        self._cluster = cluster
+        self._target = target
+
+    def phase(self, text: str) -> None:
+        if "before the fault" in text:
+            first = require_healthy(self._target, WAIT_S)
+            wait_for("new leader", lambda: self._move_from(first))
+
+    def _move_from(self, first: str) -> bool:
+        with suppress(DrillError):  # On a busy host, a transfer can time out.
+            move_leader(self._target, first)
+        self.moved_to, self.moved_in_term = leadership(self._cluster)
+        return self.moved_to not in (None, first)
+
+    def make(self, _fault: str, leader: str, _number: int) -> str:
+        self.victim, (_, self.broken_in_term) = leader, leadership(self._cluster)
+        raise DrillError("the test has seen enough")
+
+    def _ignore(self, *_: object) -> None:
+        pass
+
+    rates = finished = obstacle = restore = _ignore
+
+
+async def test_a_drill_breaks_the_leader_at_the_time_of_the_fault(cluster: LocalCluster) -> None:
+    target = discover(list(cluster.endpoints.values()))
+    mover = LeaderMover(cluster, target)
+
+    with pytest.raises(DrillError, match="seen enough"):
+        await Drill(Options(faults=("crash",)), target, mover, mover).run()
+
+    # On a busy host, leadership can move once more by itself.
+    assert mover.victim == mover.moved_to or mover.broken_in_term > mover.moved_in_term
+    await asyncio.to_thread(everything_is_good, cluster)
 
 
 def test_an_outage_beyond_the_limit_fails_the_drill(run: Run, cluster: LocalCluster) -> None:
