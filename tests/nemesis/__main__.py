@@ -29,7 +29,8 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.local import TIE_BREAKER
 from raftkv.lab.linearizability.history import Operation, dump
 from tests.nemesis.faults import FAULTS, SCENARIOS
-from tests.nemesis.rounds import Round, Void, play, wait_until
+from tests.nemesis.rounds import Round, play
+from tests.support import wait_for
 
 HOME = Path(".raftkv/nemesis")
 ROUNDS_PER_CLUSTER = 10
@@ -142,7 +143,7 @@ def new_cluster(seed: str, number: int, *, nodes: int) -> Iterator[LocalCluster]
     with LocalCluster.temporary(nodes=nodes, tie_breaker=tie_breaker, parent=HOME, flags=flags) as cluster:
         cluster.up()
         if tie_breaker is not None:
-            wait_until(lambda: any((cluster.directory / TIE_BREAKER).iterdir()), "a record", Void)
+            wait_for("record of the tie-breaker", lambda: any((cluster.directory / TIE_BREAKER).iterdir()))
         yield cluster
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from traceback import format_exception_only
 
@@ -25,6 +25,7 @@ from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.lab.linearizability.history import HistoryError, Operation
 from tests.nemesis.clients import Clients
 from tests.nemesis.faults import Nemesis, Step, draw_plan
+from tests.support import wait_for
 
 SUCCESSES_BEFORE, BEFORE_S = 100, 5.0
 SUCCESSES_AFTER = 100
@@ -102,6 +103,7 @@ def play(
             LabError,
             RequestError,
             HistoryError,
+            TimeoutError,
             ExceptionGroup,
         ) as problem:  # An exception group with the exceptions of clients.
             result.problem = "".join(format_exception_only(problem)).strip()
@@ -117,11 +119,14 @@ def _under_faults(
     clients: Clients, nemesis: Nemesis, plan: Sequence[Step], result: Round, longest_hold_s: float | None
 ) -> None:
     clients.start()
-    wait_until(
-        lambda: clients.check() or clients.successes_since(time.monotonic() - BEFORE_S) >= SUCCESSES_BEFORE,
-        f"{SUCCESSES_BEFORE} successful operations in {BEFORE_S:g} s, before any fault",
-        Void,
-    )
+    try:
+        wait_for(
+            f"{SUCCESSES_BEFORE} successful operations in {BEFORE_S:g} s before the first fault",
+            lambda: clients.check() or clients.successes_since(time.monotonic() - BEFORE_S) >= SUCCESSES_BEFORE,
+            timeout_s=WAIT_S,
+        )
+    except TimeoutError as error:
+        raise Void(str(error)) from None
     began = time.monotonic()
     for number, step in enumerate(plan):
         if step.alone and number:
@@ -132,9 +137,10 @@ def _under_faults(
     nemesis.restore()
     healed = time.monotonic()
     try:
-        wait_until(
+        wait_for(
+            f"{SUCCESSES_AFTER} successful operations after all faults were healed",
             lambda: clients.check() or clients.successes_since(healed) >= SUCCESSES_AFTER,
-            f"{SUCCESSES_AFTER} successful operations after everything was made good",
+            timeout_s=WAIT_S,
         )
     finally:
         result.outage_s = clients.longest_gap_s(began)
@@ -172,25 +178,16 @@ def _nobody_crashed(nemesis: Nemesis) -> None:
 
 
 def nodes_agree(cluster: LocalCluster) -> None:
-    """Wait until every node has the same state. Raises Failed."""
+    """Wait until every node has the same state. Raises Failed or TimeoutError."""
 
     def revisions() -> set[int]:
         answers = probe.statuses(cluster.endpoints).values()
         return {answer.revision if isinstance(answer, probe.NodeAnswer) else -1 for answer in answers}
 
-    wait_until(lambda: len(revisions()) == 1 and -1 not in revisions(), "the same revision on every node")
+    wait_for("common revision of all nodes", lambda: len(revisions()) == 1 and -1 not in revisions(), timeout_s=WAIT_S)
     hashes = probe.hashes(cluster.endpoints, deadline_s=WAIT_S)
     if len(set(hashes.values())) != 1:
         raise Failed(f"the nodes' states differ: {hashes}")
-
-
-def wait_until(condition: Callable[[], object], what: str, otherwise: type[Failed] = Failed) -> None:
-    """Wait for a condition. Raises Failed with its description."""
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise otherwise(f"{what}: not within {WAIT_S:.0f} s")
-        hold(0.02)
 
 
 def hold(seconds: float) -> None:
