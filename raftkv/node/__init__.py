@@ -1,5 +1,4 @@
-"""One node of the cluster. The node runs the Raft core, and connects this core to the log, the peers, the state machine
-and the clients.
+"""One node of the cluster: runs the Raft core, and connects it to the log, the peers, the state machine and clients.
 
       clients' commands          peers' messages             ticks
             │ submit, read             │ Received              │
@@ -9,18 +8,18 @@ and the clients.
       └───┬───────────────────┬──────────────────────┬───────────────┘
           │ Save              │ committed entries    │ messages
           ▼                   ▼                      ▼
-      WalWriter thread    Applier thread         PeerTransport
+      WalWriter thread    apply thread           PeerTransport
           │ Saved             │ Applied, answers
           └────────► Inbox ◄──┘
 
 These modules run the Raft core:
 
-- `node.py` passes events to the Raft core and carries out its outputs, without ever blocking.
+- `node.py` passes events to the core and carries out its outputs, without ever blocking.
 - `inbox.py` and `events.py` pass events from other threads to the event loop.
 - `ticker.py` counts time in ticks.
-- `saves.py` passes writes to the log writer, and sends the messages that must wait for these writes.
-- `applier.py` has the thread that owns the database. A slow disk therefore delays responses, but never heartbeats.
-- `early_acks.py` acknowledges simple puts before they are applied.
+- `saves.py` passes writes to the log writer, and sends the messages that must wait for them.
+- `applier.py` has the *apply thread*, which owns the database. A slow disk delays responses, but never heartbeats.
+- `early_acks.py` acknowledges plain puts before they are applied.
 - `ports.py` defines the interfaces of log, transport and applier, which the simulator implements differently.
 
 `requests/` handles the requests of clients, `membership/` changes the members, and `health/` notices failures. The
@@ -34,8 +33,7 @@ other modules each have one duty:
 - `lease_clock.py` writes the elapsed time into the log, because leases depend on it.
 - `recovery.py` creates the Raft core from the data that a crash has left on disk.
 
-Not implemented: continuing with a full disk. A node stops when a write to its disk fails, and the other nodes continue
-without it.
+Not implemented: continuing with a full disk. A node stops when a write to its disk fails.
 """
 
 from __future__ import annotations

@@ -1,14 +1,11 @@
-"""The state machine's thread applies log entries, answers reads, commits the database, and removes compacted data.
+"""The apply thread applies log entries, answers reads, commits the database, and removes compacted data.
 
-Jobs come through one queue and run in order, so a read that is queued behind an entry sees the effect of that entry.
-LMDB's write transaction stays open between commits, and only the state machine's thread begins and ends it. While the
-state machine's thread waits for a job, the event loop may use the state itself. While the state machine's thread is
-idle, the event loop itself answers reads of single keys and, if there are watches, applies single puts, because this
-takes less time than two thread switches. If the event loop needs a page of the database that is not in memory, it is
-blocked until the page was read from disk.
+Jobs come through one queue and run in order, so a read sees every entry that was queued before it. LMDB's write
+transaction stays open between commits, and only this thread begins and ends it. While the thread is idle, the event
+loop may use the state: it answers reads of single keys and, if there are watches, applies single puts, which is faster
+than two thread switches. A page that is not in memory then blocks the event loop until it is read from disk.
 
-`ApplyQueue` contains the steps of applying, reading and committing, and `Applier` runs them on the state machine's
-thread. Simulated nodes use `ApplyQueue` without a thread, in virtual time.
+`ApplyQueue` contains the steps, and `Applier` runs them on the thread. The simulator uses `ApplyQueue` without one.
 """
 
 from __future__ import annotations
@@ -39,37 +36,25 @@ from raftkv.state.machine import AppliedBatch, Postponed, StateMachine
 from raftkv.state.machine.compaction_pace import PAUSE_S, QUIET_S
 
 IDLE_WAIT_S = 0.5
-"""If no job arrives within this number of seconds, the state machine's thread checks whether a commit or a compaction
-is due.
-"""
+"""Time without a job after which the thread checks whether a commit or a compaction is due."""
 HELD_MAX = 64
-"""The event loop can hold back up to this number of committed entries until the state machine's thread gets its next
-job. Holding back entries avoids waking up the thread for each of them.
-"""
+"""Number of committed entries that the event loop may hold back, so that it need not wake the thread for each."""
 PART_BYTES = 64 << 10
-"""Maximum total size, in bytes, of several entries that are held back or applied together. A single entry can be
-larger.
-"""
+"""Maximum size of entries that are held back or applied together, unless there is only one."""
 LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
-"""If the waiting entries are within both limits, the event loop applies them itself. Otherwise, the event loop passes
-them to the state machine's thread.
-"""
+"""The event loop itself applies waiting entries that are within both limits."""
 
 Task = Callable[[], None]
 Observer = Callable[[StateMachine], JobDone | None]
-"""A function that is called on the state machine's thread after every change of the state. The observer's result is
-passed to the event loop as an event.
-"""
+"""Called on the apply thread after every change of the state. Its result is posted to the event loop."""
 
 
 class ApplyQueue:
     """Jobs for a `StateMachine`. One thread calls `work`; the other methods may be called from any thread.
 
-    The function `post` is called both on the state machine's thread and on the event loop. The queue has no size limit,
-    because other limits already apply to the entries and reads in it. The Raft core limits the total size of the log
-    entries in memory, and the queue contains only such entries. The number of queued reads is limited by the number of
-    requests that clients have in progress.
+    `post` is called on both the apply thread and the event loop. The queue needs no bound: the Raft core limits the
+    entries in memory, and reads are limited by the requests that clients have in progress.
     """
 
     def __init__(self, machine: StateMachine, post: Callable[[Event], None], *, wanted: tuple[NodeId, int]) -> None:
@@ -81,39 +66,28 @@ class ApplyQueue:
         self._applying: Iterator[None] | None = None
         """Generator that applies the rest of the current entries step by step; None if no entries are being applied."""
         self._short_reads: queue.SimpleQueue[Task] = queue.SimpleQueue()
-        """Queue of short reads of this node's state. A short read can run between two steps of a long job, such as
-        applying many entries. For each short read, `_tasks` contains a call of `_read_next`.
-        """
+        """Reads that can run between two steps of a long job. For each, `_tasks` contains a call of `_read_next`."""
         self._held: list[Entry] = []
-        """Committed entries that the event loop has not passed to the state machine's thread yet. No caller needs the
-        results of these entries, and it would take longer to wake the thread for a few entries than to apply them
-        later.
-        """
+        """Committed entries whose results no caller needs. Applying them later is cheaper than waking the thread."""
         self._held_bytes = 0
         self._is_observed = False
         self.given_index = machine.applied_index
-        """Index of the last entry that was passed to the state machine's thread. The entries in `_held` have higher
-        indexes, because the state machine's thread has not received them yet.
-        """
+        """Index of the last entry passed to the apply thread. The entries in `_held` follow it."""
         self._durable_index = machine.durable_index
         self._observer: Observer | None = None
         self._is_idle = False
-        """Whether the state machine's thread received no job during its last wait. A thread without jobs has time for
-        other work.
-        """
+        """Whether the thread received no job during its last wait, and so has time for other work."""
         self._is_waiting = False
         """Whether the thread waits for a job and lets the event loop use the state."""
         machine.while_committing = self.while_committing
         machine.can_postpone = True
 
     def apply(self, entries: Sequence[Entry]) -> Sequence[AppliedBatch]:
-        """Apply committed entries. When all given entries are applied, the event `Applied` is posted. If the results of
-        some entries are known before the entries are applied, the event `AnsweredEarly` might be posted before
-        `Applied`. Call this method only on the event loop.
+        """Apply committed entries, and then post `Applied`; `AnsweredEarly` might come first. Event loop only.
 
-        Returns the batches of commands whose responses are already known.
+        Returns the batches whose responses are already known.
         """
-        # Compute the responses before the state machine's thread receives the entries, because this thread might then
+        # Compute the responses before the apply thread receives the entries, because this thread might then
         # change the state.
         batches, can_defer = self._early_acks.committed(entries)
         self._held += entries
@@ -127,7 +101,7 @@ class ApplyQueue:
         return batches
 
     def _wake(self) -> None:
-        """Pass all entries that wait in `_held` to the state machine's thread."""
+        """Pass all entries that wait in `_held` to the apply thread."""
         if self._held:
             for part in _parts(self._take_held()):
                 self._tasks.put(partial(self._apply, part))
@@ -138,24 +112,18 @@ class ApplyQueue:
         return held
 
     def install(self, path: Path, snapshot: SnapshotMeta) -> None:
-        """Replace the whole state of the state machine by a received snapshot. The event `Installed` is posted after
-        the snapshot has replaced the state.
-        """
+        """Replace the whole state by a received snapshot, and then post `Installed`."""
         self._wake()
         self.given_index = snapshot.index
         self._tasks.put(lambda: self._install(path, snapshot))
 
     def _apply_held(self) -> None:
-        """If possible, apply the waiting entries in `_held` on the event loop; otherwise pass them to the state
-        machine's thread.
-        """
+        """Apply `_held` on the event loop if possible, and otherwise on the apply thread."""
         if not self._on_loop(lambda _: None):
             self._wake()
 
     def _on_loop(self, work: Callable[[StateMachine], None]) -> bool:
-        """Apply the entries in `_held`, and then call `work`. Both steps run on the event loop, without the state
-        machine's thread. Returns False and does nothing if the event loop must not use the state now.
-        """
+        """Apply `_held` and call `work` on the event loop. Returns False if the loop must not use the state now."""
         if not self._early_acks.borrow():
             return False
         try:
@@ -169,9 +137,7 @@ class ApplyQueue:
         return True
 
     def _apply_few(self) -> bool:
-        """If only a few entries wait in `_held`, and all of them are plain puts, apply these entries. Returns whether
-        all committed entries are applied now.
-        """
+        """Apply `_held` if it has only a few plain puts. Returns whether all committed entries are applied now."""
         held = self._held
         is_few = len(held) <= LOOP_ENTRIES_MAX and self._held_bytes <= LOOP_BYTES_MAX
         if held and is_few and self._early_acks.has_acked(held[-1].index):
@@ -190,14 +156,11 @@ class ApplyQueue:
         is_short: bool = False,
         is_local: bool = False,
     ) -> None:
-        """Run `job` on the state machine's thread, then `done(result)` on the event loop. If the job raises a
-        RequestError, the result is that error.
+        """Run `job` on the apply thread, then `done(result)` on the event loop. A RequestError becomes the result.
 
-        If `is_short` is set and the state machine's thread is idle, `job` and `done` run on the event loop, before this
-        method returns. After a read of a large value, the thread runs the next job nevertheless, because many clients
-        can read large values at the same time. If `is_short` is set, only the event loop may call this method. If
-        `is_short` and `is_local` are both set, the job may read an older state, so it does not wait for entries that
-        take long to apply.
+        Only the event loop may set `is_short`. If the thread is idle, `job` and `done` then run before this method
+        returns, except after a read of a large value, because many clients can read large values at once. If `is_local`
+        is set, too, the job may read an older state instead of waiting for entries that take long to apply.
         """
         results: list[Any] = []
         is_on_loop = is_short and not self._machine.has_read_large
@@ -213,11 +176,9 @@ class ApplyQueue:
             self._tasks.put(partial(self._call, job, done))
 
     def observe(self, observer: Observer | None) -> None:
-        """`observer` is called after each group of log entries that was applied, and after each snapshot that has
-        replaced the state. `observe(None)` ends these calls.
+        """Call `observer` after each group of applied entries and each installed snapshot; None ends these calls.
 
-        `observer` is also called when it begins to observe, because the event loop might have applied entries between
-        this call and the job before it.
+        It is also called at the beginning, because the event loop might have applied entries since the previous job.
         """
         self._is_observed = observer is not None
         self._wake()
@@ -229,14 +190,12 @@ class ApplyQueue:
         self._tasks.put(None)
 
     def work(self, *, wait_s: float = IDLE_WAIT_S) -> bool:
-        """Run the next job. If no job arrives within `wait_s`, remove some compacted records instead. Commit the
-        changes to the database afterwards, if a commit is due.
+        """Run the next job, and commit the database if that is due.
 
-        If the database still contains compacted records, the wait for the next job is shorter. Before the next job
-        runs, this method might also remove some compacted records; see `pacing`.
+        Compacted records are removed if no job arrives within `wait_s`, and sometimes before a job (`compaction_pace`).
+        While there are such records, the wait is shorter.
 
-        Returns False if no more jobs will run, because `finish` was called or a job has failed unexpectedly. After an
-        unexpected failure, the event `Failed` is posted, too.
+        Returns False if no more jobs will run: after `finish`, or after an unexpected failure, which posts `Failed`.
         """
         try:
             is_open = self._next(wait_s)
@@ -254,21 +213,17 @@ class ApplyQueue:
 
     @property
     def backlog(self) -> int:
-        """Approximate number of jobs that wait for the state machine's thread."""
+        """Approximate number of jobs that wait for the apply thread."""
         return self._tasks.qsize() + self.is_applying
 
     @property
     def is_applying(self) -> bool:
-        """Whether some entries are applied only in part. Until all of these entries are applied, the state must not be
-        committed, and no other code may change it.
-        """
+        """Whether some entries are applied only in part. The state must then be neither committed nor changed."""
         return self._applying is not None
 
     @contextmanager
     def while_committing(self) -> Iterator[None]:
-        """Context manager that surrounds each commit of the database. The state does not change during a commit, so the
-        event loop can acknowledge puts early.
-        """
+        """Surrounds a commit, during which the state does not change and puts can be acknowledged early."""
         self._early_acks.allow_early_acks()
         # If entries arrive during the commit, the method `apply` checks whether their responses can be sent early.
         if self.backlog:
@@ -279,7 +234,7 @@ class ApplyQueue:
             self._early_acks.go_on()
 
     def pause(self) -> None:
-        """While the state machine's thread has no job, let the event loop use the state."""
+        """While the apply thread has no job, let the event loop use the state."""
         if not self.is_applying:
             self._is_waiting = True
             self._early_acks.allow_early_acks()
@@ -291,9 +246,7 @@ class ApplyQueue:
             self._is_waiting = False
 
     def _acknowledge_early(self) -> None:
-        """Send responses to puts that are committed but not applied yet, while the state machine's thread is busy with
-        a commit of the database. The event loop calls this method, not the state machine's thread.
-        """
+        """On the event loop, respond to committed puts while the apply thread commits the database."""
         if batches := self._early_acks.acknowledge():
             self._post(AnsweredEarly(batches))
 
@@ -334,9 +287,7 @@ class ApplyQueue:
             self._applying = None
 
     def _read_next(self) -> None:
-        """Run the next waiting short read, if there is one. A short read gets only a few keys, and can run between the
-        steps of a long job.
-        """
+        """Run the next waiting short read, if there is one."""
         if not self._short_reads.empty():
             self._short_reads.get()()
 
@@ -377,9 +328,7 @@ class ApplyQueue:
 
 
 def _parts(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
-    """Divide entries into parts that are applied one after the other, so that the first responses do not have to wait
-    for the last entry.
-    """
+    """Divide entries into parts, so that the first responses need not wait for the last entry."""
     start = size = 0
     for position, entry in enumerate(entries):
         if size and size + entry.size > PART_BYTES:
@@ -407,12 +356,10 @@ class Applier(ApplyQueue):
         self._thread.start()
 
     def close(self, timeout_s: float | None = None) -> bool:
-        """Finish all queued jobs, commit the state, and close the state machine. This method blocks, so do not call it
-        on the event loop.
+        """Finish all queued jobs, commit the state, and close it. Blocks, so do not call it on the event loop.
 
-        Returns:
-            The result is False if closing the state machine took longer than `timeout_s`, for example because the disk
-            hangs. The process can exit even if this thread still hangs, because it is a daemon thread.
+        Returns False after `timeout_s`, for example if the disk hangs. The thread is a daemon, so the process can still
+        exit.
         """
         self.finish()
         self._thread.join(timeout_s)

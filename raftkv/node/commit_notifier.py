@@ -1,8 +1,6 @@
-"""Delays messages that only tell a follower the new commit index, because the next append request usually includes this
-index.
+"""Delays messages that only carry a new commit index, because the next append request usually includes it.
 
-Followers that forward requests of clients get commit indexes at once, because their clients wait for the entries to be
-applied.
+Followers that forward requests get it at once, because their clients wait for the entries to be applied.
 """
 
 from __future__ import annotations
@@ -18,9 +16,7 @@ from raftkv.raft.types import NodeId
 WAIT_S: Final = 0.002
 """How long to delay a message that only carries a commit index."""
 ASKS_S: Final = 0.1
-"""If a follower has forwarded a request within this number of seconds, the leader sends it every new commit index
-without delay.
-"""
+"""A follower that has forwarded a request within this time gets every commit index at once."""
 
 
 class CommitNotifier:
@@ -58,9 +54,7 @@ class CommitNotifier:
             self._timer.cancel()
 
     def _is_urgent(self, append: AppendRequest) -> bool:
-        """Whether to send an append request without a delay. If an earlier append request to the same peer was delayed,
-        the earlier request is dropped, because the new request contains newer information.
-        """
+        """Whether to send an append request at once. It replaces a delayed request to the same peer."""
         node = append.receiver
         if append.is_notice and self._loop.time() - self._asked_at.get(node, -ASKS_S) >= ASKS_S:
             self._waiting[node] = append

@@ -11,14 +11,12 @@ class NodeConfig:
 
     tick_s: float = 0.01
     repropose_ticks: int = 100
-    """Number of ticks without a result after which a batch of commands is proposed again, because a message might be
-    lost.
-    """
+    """Ticks without a result after which a batch is proposed again, because a message might be lost."""
     tie_breaker_call_s: float = 2.0
     """Timeout of one request to the tie-breaker's record."""
     tie_breaker_read_s: float = 10.0
-    """Interval at which the tie-breaker's record is read. Periodic reads detect a lost record before an election needs
-    the record. Periodic reads also keep a connection open, so that a candidate can use the record without delay.
+    """Interval between reads of the tie-breaker's record. They detect a lost record before an election needs it, and
+    keep a connection open.
     """
     entries_retained: int = 10_000
     log_bytes_retained: int = 16 * 1024 * 1024

@@ -1,27 +1,22 @@
-"""Early acknowledgement of puts: a plain put is answered when it is committed, before it is applied.
+"""Early acknowledgement: a plain put is answered when it is committed, before it is applied.
 
-The response to a put without options contains only the put's revision, which follows from its position in the log: it
-is one more than the revision of the previous write. A lease does not change the response to a put, provided that the
-lease exists. The event loop can therefore compute the response while the state machine's thread is busy committing to
-LMDB, which takes tens of milliseconds.
+The response to a put without options contains only its revision, which is one more than that of the previous write. A
+lease does not change the response, provided that it exists. The event loop can therefore compute the response while the
+apply thread commits to LMDB, which takes tens of milliseconds.
 
     log     ... 17   18   19   20   21   22
               applied └── puts ──┘    └─ a txn: its result, and every later revision, is known only after it was applied
                       acknowledged
 
-Clients cannot observe the difference, except that they wait less. Before a node answers a linearizable read, it applies
-all puts that were acknowledged before the read began (ReadIndex). Serializable reads, watches and snapshots are queued
-behind the put on the state machine's thread. Because all of these wait for the acknowledged puts, a state machine
-that has fallen behind must catch up before more puts are acknowledged early (`BACKLOG_BYTES_MAX`).
+Clients cannot observe the difference, except that they wait less. A linearizable read waits until all puts that were
+acknowledged before it are applied (ReadIndex). Serializable reads, watches and snapshots are queued behind the puts. A
+state machine that has fallen behind must therefore catch up before more are acknowledged early (`BACKLOG_BYTES_MAX`).
 
-The lock of `EarlyAcks` ensures that the state does not change while the event loop reads it. The state machine's thread
-releases the lock of `EarlyAcks` whenever it has no job, and during a commit (`allow_early_acks`). Before the state
-machine's thread changes the state, it must acquire this lock again (`go_on`). When a put is applied, its result is
-compared with the response that the client already has. If the result of an applied put differs from the response that
-was sent to the client, the node stops.
+A lock keeps the state from changing while the event loop reads it. The apply thread releases the lock when it has no
+job and during a commit (`allow_early_acks`), and acquires it before the next change (`go_on`). If the result of an
+applied put differs from the response that was sent, the node stops.
 
-`PutForecast` computes the responses. It uses the same check as the state machine (`will_succeed`), but never changes the
-state.
+`PutForecast` computes the responses. It uses the same check as the state machine (`will_succeed`), but changes nothing.
 """
 
 from __future__ import annotations
@@ -73,18 +68,11 @@ class EarlyAcks:
         self._unapplied_bytes = 0
         self._forecast: PutForecast | None = None
         self._acked: dict[int, Sequence[Answer]] = {}
-        """Maps the sequence number of a batch of puts to the responses that clients received before the batch was
-        applied. After the batch is applied, its results are compared with these responses.
-        """
+        """Responses that clients already have, by the sequence number of their batch, for `verify`."""
         self._acked_index = machine.applied_index
-        """Index of the last committed entry that was examined for early responses. An early response is sent before the
-        entry is applied. When a batch is applied, its early responses are checked and removed from `_acked`. `_acked`
-        must therefore be empty when all entries up to `_acked_index` are applied.
-        """
+        """Index of the last entry examined for early responses. Once it is applied, `_acked` must be empty."""
         self._state_lock = threading.Lock()
-        """While the apply thread might change the state, it holds this lock, so that the event loop cannot read the
-        state. The lock also protects `_forecast` and `_acked`.
-        """
+        """Held while the apply thread might change the state. Also protects `_forecast` and `_acked`."""
         self._state_lock.acquire()
 
     # On the loop ------------------------------------------------------------------------------------------------------
@@ -112,9 +100,7 @@ class EarlyAcks:
         return batches, can_defer
 
     def acknowledge(self) -> Sequence[AppliedBatch]:
-        """Return the batches that can be answered before they are applied, because the apply thread has begun a long
-        operation.
-        """
+        """Return the batches that can be answered early, now that the apply thread has begun a long operation."""
         self._drop_applied()
         if not any(entry.data.startswith(self._ours) for entry in self._unapplied):
             return ()
@@ -126,9 +112,7 @@ class EarlyAcks:
             self._unapplied_bytes -= len(unapplied.popleft().data)
 
     def _acknowledge(self) -> Sequence[AppliedBatch]:
-        """Return the batches that can be answered before they are applied. While another thread might change the state,
-        no batch can be answered early.
-        """
+        """Return the batches that can be answered early; none while another thread might change the state."""
         if not self._state_lock.acquire(blocking=False):
             return ()
         try:
@@ -150,25 +134,18 @@ class EarlyAcks:
         return PutForecast(machine.records, machine.revision, wanted=self._wanted, leases=machine.known_leases)
 
     def has_acked(self, index: int) -> bool:
-        """Whether the results of all entries up to this index are known. The result of an entry is known after the
-        entry is applied. The result of a simple put can be computed earlier, after the put is committed.
-        """
+        """Whether the results of all entries up to this index are known, either applied or predicted."""
         return self._acked_index >= index
 
     def borrow(self) -> bool:
-        """Try to lock the state, so that the event loop can read it for a short time. Returns False if the apply thread
-        might be changing the state. If this method has returned True, the caller must call `give_back` when it has
-        finished reading the state.
-        """
+        """Try to lock the state for a short use on the event loop. If this succeeds, `give_back` must follow."""
         return self._state_lock.acquire(blocking=False)
 
     def give_back(self) -> None:
         self._state_lock.release()
 
     def state_changed(self) -> None:
-        """Delete the predicted responses, because they were computed from an older state. The caller must have called
-        `borrow`, and must call `give_back` later.
-        """
+        """Delete the predictions, which were computed from an older state. Call between `borrow` and `give_back`."""
         self._forecast = None
 
     # On the apply thread ----------------------------------------------------------------------------------------------
@@ -178,16 +155,12 @@ class EarlyAcks:
         self._state_lock.release()
 
     def go_on(self) -> None:
-        """Acquire the state's lock for the apply thread, which is about to change the state. While the apply thread
-        holds this lock, the event loop cannot read the state.
-        """
+        """Acquire the lock for the apply thread, which is about to change the state."""
         self._state_lock.acquire()
         self._forecast = None
 
     def verify(self, applied: Sequence[AppliedBatch]) -> None:
-        """Compare the results of applied puts with the responses that clients already have, and stop the node if they
-        differ.
-        """
+        """Stop the node if the results of applied puts differ from the responses that clients already have."""
         for batch in applied:
             acked = self._acked.pop(batch.sequence, None)
             if acked is not None and acked != batch.answers:
@@ -198,18 +171,14 @@ class EarlyAcks:
 
 @dataclass(slots=True)
 class _SessionForecast:
-    """Predicts whether a client's write repeats an earlier one, based on the session and the log entries that were
-    examined so far.
-    """
+    """Predicts whether a write repeats an earlier one, from its session and the entries examined so far."""
 
     session: Session
     settled_below: int = 0
     sequences: set[int] = field(default_factory=set)
 
     def admit(self, puts: SessionPuts) -> bool:
-        """Whether all of these puts will be applied; False if one of them might repeat an earlier write. The sequence
-        numbers of accepted puts are recorded, so that a later repetition is recognized.
-        """
+        """Whether none of these puts can repeat an earlier write. If so, their sequence numbers are recorded."""
         if min(puts.sequences) < self.settled_below or not self.sequences.isdisjoint(puts.sequences):
             return False
         if not self.session.are_new(puts.sequences, others=len(self.sequences)):
@@ -242,9 +211,7 @@ class PutForecast:
         self._origins: dict[int, Origins] = {}
         self._sessions: dict[int, _SessionForecast] = {}
         self._is_blocked = False
-        """Whether one of the entries has a result that cannot be predicted. The results of all later entries are then
-        unknown, too, because they might depend on that entry.
-        """
+        """Whether an entry has an unpredictable result, on which all later ones might depend."""
 
     def responses(self, entries: Reversible[Entry]) -> list[AppliedBatch]:
         """Return the responses that have become known since the last call, but only for batches of this node's clients.
@@ -280,9 +247,7 @@ class PutForecast:
         return known
 
     def _responses_to(self, batch: store_pb2.CommandBatch, data: bytes) -> Sequence[Answer] | None:
-        """Predict the responses to the commands of one batch. If the batch was already applied before, the list is
-        empty. If the responses cannot be predicted, the result is None.
-        """
+        """Predict the responses to one batch: empty if it was applied before, None if they cannot be predicted."""
         if not self._admits(batch):
             return []
         puts = plain_puts(batch, data)

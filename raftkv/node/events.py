@@ -32,7 +32,7 @@ class Applied:
 
 @immutable
 class Committing:
-    """The state machine's thread is writing a commit to disk, and its next job must wait until the commit ends."""
+    """The apply thread is writing a commit to disk, and its next job must wait until the commit ends."""
 
     acknowledge: Callable[[], None]
     """A function that the event loop must call to answer the puts that wait for the commit."""
@@ -40,18 +40,14 @@ class Committing:
 
 @immutable
 class AnsweredEarly:
-    """Responses to committed commands that are not applied yet. For simple puts, the response can be computed before
-    the put is applied.
-    """
+    """Responses to plain puts that are committed, but not applied yet."""
 
     batches: Sequence[Any]
 
 
 @immutable
 class Durable:
-    """The state machine has committed the effects of all entries up to `index` to disk. After a restart, this node no
-    longer needs the log entries up to `index`, but a follower that is behind might still need them.
-    """
+    """The effects of all entries up to `index` are on disk. Only a lagging follower might still need the entries."""
 
     index: int
     bytes_on_disk: int
@@ -60,18 +56,14 @@ class Durable:
 
 @immutable
 class ApplierIdle:
-    """The state machine's thread has no job, although committed entries wait to be applied. The event loop must now
-    call the function `hand_over`, which applies these entries.
-    """
+    """The apply thread has no job, although committed entries wait. The event loop must call `hand_over`."""
 
     hand_over: Callable[[], None]
 
 
 @immutable
 class JobDone:
-    """The state machine's thread has finished a job, such as a read. `result` is the value that the job has returned,
-    or the RequestError that it has raised.
-    """
+    """The apply thread has finished a job. `result` is its return value, or the RequestError that it raised."""
 
     done: Callable[[Any], None]
     result: Any

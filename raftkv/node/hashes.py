@@ -1,9 +1,8 @@
-"""Computes hashes of the whole state, with which an administrator can compare the nodes. Only one hash is computed at a
-time. If several callers want the hash of the same revision, they get the same result.
+"""Computes hashes of the whole state, one at a time, with which the nodes can be compared.
 
-A hash takes about two seconds per million keys. The computation occupies a thread and keeps a view of the state open,
-which prevents LMDB from reusing pages. A request that arrives while a hash is being computed must wait for the next
-computation, because the current one might lack the latest writes.
+A hash takes about two seconds per million keys. It occupies a thread and keeps a view of the state open, which prevents
+LMDB from reusing pages. Callers that want the same revision share a computation, unless it has begun already: it might
+then lack the latest writes.
 """
 
 from __future__ import annotations
@@ -16,27 +15,18 @@ from raftkv.errors import TIMED_OUT, DeadlineExceeded, Outcome, RequestError, St
 from raftkv.state.mvcc.hashing import StateHash
 
 Prepare = Callable[[int], Awaitable[Callable[[], StateHash]]]
-"""Function that prepares the hash of a revision, for which it opens a read-only view of the state. The prepared
-function computes the hash, and can be called on any thread.
-"""
+"""Opens a view of the state at a revision, and returns a function that hashes it on any thread."""
 
 
 @dataclass(slots=True, eq=False)
 class _Caller:
     answer: asyncio.Future[StateHash]
     deadline: asyncio.TimerHandle
-    """If the computation of the hash has not begun by this deadline, the request fails. A computation that has already
-    begun may continue after the deadline.
-    """
+    """The request fails if its computation has not begun by this deadline."""
 
 
 class Hashes:
-    """Collects requests for a hash of this node's state, and computes the hashes one after the other. Use this class
-    only on the event loop.
-
-    Args:
-        failed: function that is called with an unexpected exception.
-    """
+    """Collects requests for a hash on the event loop. `failed` is called with an unexpected exception."""
 
     def __init__(self, prepare: Prepare, *, failed: Callable[[BaseException], None]) -> None:
         self._prepare = prepare

@@ -1,10 +1,8 @@
-"""A queue of events that any thread can add, and that the event loop processes in order. Many events share one wake-up
-of the event loop.
+"""A queue of events that any thread can add, and that the event loop processes in order.
 
-Waking up the event loop for each message would be slow. A call of `loop.call_soon_threadsafe` costs a system call, and
-an iteration of the event loop takes longer than processing a message. An event that the event loop itself adds is
-processed immediately. An event that arrives while others are being processed needs no wake-up, because it is processed
-after them.
+Many events share one wake-up, because `loop.call_soon_threadsafe` costs a system call, and an iteration of the loop
+takes longer than processing a message. Events from the loop itself, and those that arrive while others are being
+processed, need no wake-up.
 """
 
 from __future__ import annotations
@@ -18,8 +16,7 @@ from typing import Any
 class Inbox:
     """A queue with many writers and one reader, the event loop.
 
-    The inbox needs no size limit. Each event is the result of an operation that the node has started, and the node
-    limits the number of these operations.
+    It needs no bound: each event is the result of an operation that the node has started, and their number is limited.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_events: Callable[[], None]) -> None:
@@ -41,9 +38,7 @@ class Inbox:
             self._loop.call_soon_threadsafe(self._run)
 
     def deliver(self, event: Any) -> None:
-        """Add an event and process it at once. If other events are being processed, the new event comes after them.
-        Call this method only on the event loop.
-        """
+        """Add an event, and process it at once or after those in progress. Event loop only."""
         self._events.append(event)
         self.wake_now()
 
@@ -55,18 +50,14 @@ class Inbox:
             self._loop.call_soon(self._run)
 
     def wake_now(self) -> None:
-        """Process the waiting events immediately by calling `on_events`. Only the event loop may call this method. If
-        `on_events` is already running or scheduled, it runs once more afterwards.
-        """
+        """Call `on_events` now or, if it is running or scheduled, once more afterwards. Event loop only."""
         if self._is_awake:
             self._is_wanted = True
         else:
             self._run()
 
     def take(self) -> Any | None:
-        """Remove the oldest event from the queue and return it; None if the queue is empty. Call this method on the
-        event loop.
-        """
+        """Remove and return the oldest event, if there is one. Event loop only."""
         return self._events.popleft() if self._events else None
 
     def _run(self) -> None:

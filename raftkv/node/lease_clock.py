@@ -1,8 +1,7 @@
 """The replicated clock for leases. While there are leases, the leader regularly writes the elapsed time into the log.
 
-The leader appends the entry that advances this clock directly to the log, without the queue for clients' commands. If
-leadership is lost before the entry with the new time is committed, the entry is not proposed again, because the next
-leader measures the time with its own clock.
+These entries bypass the queue for clients' commands. They are never proposed again after a change of the leader,
+because the next leader measures the time with its own clock.
 """
 
 from __future__ import annotations
@@ -14,9 +13,7 @@ from raftkv.state.lease.clock import ClockView, LeaderClock
 
 
 class LeaseClock:
-    """Counts the ticks while this node is the leader, and uses them to advance the replicated clock. At most one log
-    entry that advances the replicated clock waits to be applied.
-    """
+    """Counts the leader's ticks, and advances the replicated clock with one log entry at a time."""
 
     def __init__(self, raft: Raft, *, tick_ms: float) -> None:
         self._raft = raft

@@ -127,9 +127,7 @@ class Node:
         self.members_index = raft.applied_index
         """`members` and `removed` contain the effects of all log entries up to this index."""
         self.bytes_on_disk = 0
-        """Size of the database file at the last commit. `bytes_in_use` does not count the free pages of the database
-        file.
-        """
+        """Size of the database file at the last commit. `bytes_in_use` leaves out its free pages."""
         self.bytes_in_use = 0
         self.leader_changes = 0
         """Number of times that this node has found a leader since it started."""
@@ -215,7 +213,7 @@ class Node:
         """Run `job` on a state that contains all writes that any node acknowledged before this call.
 
         Args:
-            job: function that is called on the state machine's thread.
+            job: function that is called on the apply thread.
             timeout_s: how long to wait for the result.
             weight: estimated duration of the job, as a number of single gets. Between two groups of heavy reads, the
                 node applies writes.
@@ -247,17 +245,14 @@ class Node:
             reply.cancel()
 
     def run(self, job: Callable[[StateMachine], T], done: Callable[[T], None] = lambda _: None) -> None:
-        """Run `job` on the state machine's thread, then `done(result)` on the event loop. If several jobs run on this
-        thread, their results arrive in the same order.
+        """Run `job` on the apply thread, then `done(result)` on the event loop, in the order of the calls.
 
-        If the node stops before the job has ended, `done` is never called.
+        If the node stops first, `done` is never called.
         """
         self._applier.call(job, done)
 
     def observe(self, observer: Callable[[StateMachine], JobDone | None] | None) -> None:
-        """Call `observer` on the state machine's thread after every change of the state. `observe(None)` ends these
-        calls.
-        """
+        """Call `observer` on the apply thread after every change of the state; None ends these calls."""
         self._applier.observe(observer)
 
     async def hash_kv(self, revision: int, *, timeout_s: float) -> tuple[int, int, int]:
@@ -297,29 +292,17 @@ class Node:
         return self._requests.is_idle
 
     async def wait_for_leader(self) -> None:
-        """Wait until this node knows a leader.
-
-        Raises:
-            Unavailable: the node stops.
-        """
+        """Wait until this node knows a leader. Raises Unavailable if the node stops."""
         while self._raft.leader == NO_NODE:
             await self.leader_changed()
 
     async def leader_changed(self) -> None:
-        """Wait until the leader changes or is lost.
-
-        Raises:
-            Unavailable: the node stops.
-        """
+        """Wait until the leader changes or is lost. Raises Unavailable if the node stops."""
         self._check_running()
         await self._leader_waiters.next_change()
 
     def propose_membership(self, change: MembershipChange, data: bytes) -> int:
-        """Append a membership change. Returns the index of the log entry that contains the membership change.
-
-        Raises:
-            NotLeader, MembershipChangeRefused: see `Raft.propose_membership`.
-        """
+        """Append a membership change, and return its log index. Raises as `Raft.propose_membership` does."""
         self._check_running()
         index = self._raft.last_index + 1
         self._raft.propose_membership(change, data)
@@ -342,9 +325,7 @@ class Node:
         self.inbox.wake()
 
     def transfer_leadership(self, target: NodeId = NO_NODE) -> None:
-        """Try to transfer leadership to `target`. If there is no target, choose the follower whose log is the most
-        up-to-date.
-        """
+        """Try to transfer leadership to `target`, by default to the follower with the most up-to-date log."""
         self._raft.transfer_leadership(target)
         self.inbox.wake()
 
@@ -387,9 +368,7 @@ class Node:
         return self._raft.spare_ticks
 
     def _look_after_health(self, loop_lag_s: float) -> None:
-        """Update this node's health, and report changes to the Raft core. If this node is an unhealthy leader, the Raft
-        core then transfers leadership. A follower reports its health to the leader.
-        """
+        """Report changes of this node's health to the Raft core, so that an unhealthy leader transfers leadership."""
         if self._monitor is None:
             return
         before = self.health
@@ -521,8 +500,8 @@ class Node:
             self._snapshots.reconsider(self.removed)
 
     def _take_snapshot(self, message: InstallSnapshot, path: Path) -> None:
-        """A snapshot file has arrived, so ask the Raft core whether it needs this snapshot. If an earlier snapshot is
-        still being installed, delete the new file. If necessary, the leader sends a snapshot again.
+        """Offer a received snapshot to the Raft core. While another one is being installed, it is deleted instead, and
+        the leader sends it again if necessary.
         """
         if self._saves.is_holding:
             self._snapshots.remove(path)

@@ -1,7 +1,6 @@
-"""Interfaces through which a node uses the log, its peers, and the state machine's thread.
+"""Interfaces through which a node uses the log, its peers, and the apply thread.
 
-In a real node, the classes `storage.WalWriter`, `transport.PeerTransport` and `node.Applier` implement these
-interfaces. The simulator has its own implementations of these interfaces.
+`storage.WalWriter`, `transport.PeerTransport` and `node.Applier` implement them, and so does the simulator.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from raftkv.state.machine import AppliedBatch, StateMachine
 
 
 class LogPort(Protocol):
-    """Interface to the write-ahead log, which writes saves in the order in which they were passed to it. The log can
-    call the callback `done` on another thread. After a write to disk has failed, no later save is reported as durable.
+    """The write-ahead log, which writes saves in order and can call `done` on another thread. After a failed write, no
+    later save is reported as durable.
     """
 
     def save(self, save: Save, done: Callable[[SavedMark], None]) -> None: ...
@@ -29,9 +28,7 @@ class LogPort(Protocol):
 
 
 class TransportPort(Protocol):
-    """Sends messages to the peers. Messages might be lost, but are never altered. The method `send` returns
-    immediately, and drops messages that cannot be sent to the peer now.
-    """
+    """Sends messages, which might be lost but are never altered. `send` drops what it cannot send at once."""
 
     def send(self, messages: Sequence[Message]) -> None: ...
 
@@ -45,9 +42,7 @@ class ApplierPort(Protocol):
 
     @property
     def given_index(self) -> int:
-        """Index of the last entry passed to the state machine's thread. Committed entries with a higher index were not
-        passed to the state machine's thread yet.
-        """
+        """Index of the last entry passed to the apply thread."""
         ...
 
     def apply(self, entries: Sequence[Entry]) -> Sequence[AppliedBatch]: ...

@@ -26,11 +26,10 @@ from raftkv.storage import Recovered, Wal
 
 
 def recover_raft(config: RaftConfig, wal: Wal, recovered: Recovered, machine: StateMachine, rng: random.Random) -> Raft:
-    """Create the core. If the state machine has applied more entries than the log contains, the log is emptied and
-    begins after the last applied entry. The new beginning of the log is synced before this function returns.
+    """Create the core. If the state is ahead of the log, the log durably restarts after the last applied entry.
 
     Raises:
-        CorruptionError: some entries are missing between the state machine's state and the beginning of the log.
+        CorruptionError: entries are missing between the state and the beginning of the log.
     """
     base, entries, hard_state = recovered.base, recovered.entries, recovered.hard_state
     # The log is new, and nothing has been written to it yet.
@@ -61,8 +60,7 @@ def _start_log_anew(wal: Wal, base: SnapshotMeta, hard_state: HardState) -> None
 
 
 def unapplied_entries(machine: StateMachine, base: SnapshotMeta, entries: Sequence[Entry]) -> Sequence[Entry] | None:
-    """Return the log entries that must still be applied to the state machine. Returns None if the log does not match
-    the state machine, because the last applied entry is missing or has another term.
+    """Return the log entries that remain to be applied; None if the last applied entry is missing or has another term.
 
     Raises:
         CorruptionError: the state is older than the start of the log.
@@ -80,10 +78,7 @@ def unapplied_entries(machine: StateMachine, base: SnapshotMeta, entries: Sequen
 
 
 def _raised(hard_state: HardState, base: SnapshotMeta) -> HardState:
-    """Return a hard state whose term is at least the term of the snapshot `base`. The hard state consists of the node's
-    term, its vote and its commit index. If the node has voted in a later term, the vote remains valid, because it was
-    synced before it was sent to the candidate.
-    """
+    """Return a hard state with at least the term of `base`. A vote in a later term stays: it might have been sent."""
     if base.term > hard_state.term:
         return HardState(base.term, NO_NODE, base.index)
     return HardState(hard_state.term, hard_state.vote, max(hard_state.commit_index, base.index))

@@ -1,10 +1,9 @@
 """Passes writes to the log writer, and sends the messages that must wait until a write is durable.
 
 A vote or an acknowledgement promises something about this node's disk, so it is sent only after its save is durable.
-While a snapshot is replacing the state, the node writes nothing to its log. The log on disk may skip the entries before
-the snapshot only after the snapshot has replaced the state. If the node crashes during the installation, the state
-machine might contain more entries than the log. At the next start, a node can handle a state machine that is ahead of
-its log. No entries can be missing between the state machine's state and the beginning of the log.
+
+While a snapshot is replacing the state, nothing is written to the log. After a crash, the state can therefore be ahead
+of the log, which `recovery` handles, but no entries can be missing between the two.
 """
 
 from __future__ import annotations

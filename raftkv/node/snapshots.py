@@ -1,10 +1,8 @@
-"""Sends snapshots to followers that are too far behind the log, and installs snapshots that this node has received.
+"""Sends snapshots to followers that are too far behind the log, and installs received snapshots.
 
-A snapshot is a consistent copy of the database file (`StateMachine.prepare_snapshot`), which is streamed to the
-follower. One recent copy serves all followers that need a snapshot. The leader sends a snapshot to only one follower at
-a time, so that the copying does not slow down the leader's other work. A transfer is aborted if the follower stops
-reading (the transport checks this), if the follower is removed from the cluster, or if this node is no longer the
-leader.
+A snapshot is a consistent copy of the database file (`StateMachine.prepare_snapshot`). One recent copy serves all
+followers, one at a time, so that the leader's other work is not slowed down. A transfer is aborted if the follower
+stops reading (the transport checks this) or is removed, or if this node is no longer the leader.
 """
 
 from __future__ import annotations
@@ -105,9 +103,7 @@ class SnapshotSender:
             self._start_sender()
 
     def reconsider(self, removed: Collection[NodeId]) -> None:
-        """Cancel the current transfer of a snapshot if the follower was removed from the cluster, or if this node is no
-        longer the leader.
-        """
+        """Cancel the current transfer if its follower was removed, or if this node is no longer the leader."""
         self._removed = removed
         if self._stream is not None and not self._is_wanted_by(self._stream[0]):
             self._stream[1].reschedule(asyncio.get_running_loop().time())
@@ -117,9 +113,7 @@ class SnapshotSender:
         return self._raft.role is RoleName.LEADER and node not in self._removed
 
     def offer(self, message: InstallSnapshot, path: Path) -> None:
-        """A snapshot has arrived from the leader, so ask the Raft core whether it needs this snapshot. If the Raft core
-        accepts the snapshot, `install` is called in the same iteration of the event loop.
-        """
+        """Offer a received snapshot to the Raft core. If it accepts, `install` follows in the same loop iteration."""
         self.discard_received()
         self._received = (message.snapshot, path)
         self._raft.step(message)
@@ -174,9 +168,7 @@ class SnapshotSender:
             await self._drop_copy(path)
 
     def _prepare(self, machine: Any) -> Any:
-        """Prepare a copy of the state. A copy that does not fit on the disk is refused before it is begun, because this
-        node would stop if it could not write its log in the meantime.
-        """
+        """Prepare a copy of the state, unless it would fill the disk: a node that cannot write its log stops."""
         # On a file system with compression, the file takes less space than its pages.
         size, free = min(machine.bytes_in_use, machine.bytes_on_disk), free_bytes(self._directory)
         if free < size + FREE_BYTES_MIN:
@@ -184,9 +176,7 @@ class SnapshotSender:
         return machine.prepare_snapshot()
 
     async def _send_copy(self, prepared: Any, path: Path) -> None:
-        """Make one copy of the state, and send it to all followers that need a snapshot. The same copy can be sent to
-        several followers, as long as the log still contains the entries after the copy.
-        """
+        """Send one copy of the state to all followers that need it, while the log has the entries after it."""
         self._sending = prepared.meta
         try:
             await asyncio.to_thread(prepared, path)
@@ -199,18 +189,14 @@ class SnapshotSender:
             await self._send(node, prepared.meta, path)
 
     async def _drop_copy(self, path: Path) -> None:
-        """Delete the copy of the state. The copy must also be deleted if the node is being stopped, because the next
-        copy has the same file name.
-        """
+        """Delete the copy, also when the node stops, because the next copy has the same file name."""
         try:
             await asyncio.shield(_remove(path))
         finally:
             self._sending = None
 
     async def _give_up(self, error: StorageError | RequestError) -> None:
-        """No copy of the state could be made. Report the failure to the Raft core, so that the core requests the
-        snapshots again.
-        """
+        """Report that no copy could be made, so that the Raft core requests the snapshots again."""
         log.warning("no snapshot could be made: %s", error)
         for node in self._wanted:
             self._raft.snapshot_failed(node)
@@ -238,9 +224,7 @@ class SnapshotSender:
         self._inbox.wake()
 
     async def _stream_to(self, node: NodeId, message: InstallSnapshot, path: Path) -> None:
-        """Send the file with the snapshot to a follower. Raises TimeoutError if `reconsider` has cancelled the
-        transfer. If the transfer has failed for another reason, the transport's exception is raised.
-        """
+        """Send the snapshot to a follower. A cancellation by `reconsider` becomes a TimeoutError."""
         try:
             async with asyncio.timeout(None) as time_left:
                 self._stream = (node, time_left)

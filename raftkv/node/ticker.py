@@ -1,11 +1,10 @@
-"""Counts ticks, which are the unit of time for a node's timeouts, and measures by how much each tick is late.
+"""Counts ticks, the unit of a node's timeouts, and measures how late each tick is.
 
-If a node has nothing to do, it sleeps for many ticks. When an idle node wakes up, it counts the ticks that have passed.
+An idle node sleeps for many ticks, and counts them when it wakes up.
 
-A tick is late if the event loop was stalled, either by a long computation or by a busy host. When the event loop runs
-again after a stall, it must first read the messages that arrived meanwhile. If the node checked its timeouts before it
-read the waiting messages, it would wrongly conclude that the other nodes have stopped sending messages. Only a few of
-the ticks that were missed in a stall are therefore counted.
+A tick is late if a long computation or a busy host has stalled the event loop. The node must then first read the
+messages that arrived meanwhile, or it would wrongly conclude that its peers are silent. Only a few of the ticks that
+were missed in a stall are therefore counted.
 """
 
 from __future__ import annotations
@@ -18,9 +17,7 @@ from dataclasses import dataclass
 LATE_TICKS_MAX = 1
 """After a stall, only a few ticks are counted: the planned ones, and at most this number of missed ticks."""
 EARLY = 1e-3
-"""Because of rounding, a timer can fire slightly before its tick. If a timer fires too early by at most this fraction
-of a tick, the tick is counted anyway.
-"""
+"""A timer can fire early because of rounding. Up to this fraction of a tick, the tick counts anyway."""
 
 
 @dataclass(slots=True)

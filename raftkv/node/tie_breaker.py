@@ -1,22 +1,16 @@
-"""Access to the tie-breaker, a small record outside the cluster. `raftkv.raft.tie_breaker` describes the rules for the
-use of this record.
+"""Access to the tie-breaker, a small record outside the cluster. `raftkv.raft.tie_breaker` has the rules for its use.
 
-A cluster's tie-breaker record is identified by an address and a random ID. The member table contains the address and
-the ID of the tie-breaker record. Only a MEMBERSHIP entry in the log can change this address or ID, because the
-tie-breaker record acts like a voter. A node uses the tie-breaker record that its member table names. However, a node
-does not use the tie-breaker while its log has a MEMBERSHIP entry that is possibly not committed yet. As a result, the
-two halves of a partitioned cluster never use different tie-breaker records.
+A record is identified by an address and a random ID, both in the member table. It acts like a voter, so only a
+MEMBERSHIP entry can change them. A node does not use the tie-breaker while its log has such an entry that might be
+uncommitted. The two halves of a partitioned cluster therefore never use different records.
 
-A leader sets up a new tie-breaker record in this order:
+A leader sets up a new record in this order:
 
-1. The leader chooses a random ID and calls `create`. The new record contains the leader's term and an empty set of
-   voters. No member uses the new record yet.
-2. After the record was created, the leader proposes a log entry with the record's address and ID. If the outcome of
-   step 1 or 2 is unknown, the leader starts again with another ID. If a record was created but is never used, it causes
-   no harm.
+1. It chooses a random ID and calls `create`. The record contains its term and no voters, and no member uses it yet.
+2. It proposes a log entry with the address and the ID. If the outcome of either step is unknown, it starts again with
+   another ID. An unused record causes no harm.
 
-If the current tie-breaker record was lost, no node creates it again, because the lost record might have contained a
-later term.
+A lost record is never created again, because it might have contained a later term.
 """
 
 from __future__ import annotations
@@ -43,13 +37,12 @@ READS_PER_INTERVAL = 10
 
 
 class TieBreakerPort(Protocol):
-    """Interface to one tie-breaker record, which is identified by its address, a cluster ID and a random ID. The
-    implementation stores the cluster ID and the random ID in the record, and checks both IDs when it reads the record.
+    """One tie-breaker record. The implementation stores the cluster ID and the random ID in it, and checks both on
+    reads.
 
     All operations must be linearizable, and changes must be durable when `swap` or `create` returns. The caller makes
-    one call at a time, and cancels a call that takes too long. A cancelled `swap` might still take effect later, like a
-    `swap` with an unknown outcome. A call should try all addresses of the record within a fraction of a second, because
-    a cluster without a leader waits for it.
+    one call at a time, and cancels a slow one; a cancelled `swap` might still take effect. A call should try all
+    addresses of the record within a fraction of a second, because a cluster without a leader waits for it.
     """
 
     async def read(self) -> TieBreakerRecord:
@@ -62,12 +55,10 @@ class TieBreakerPort(Protocol):
         ...
 
     async def swap(self, expected: TieBreakerRecord, new: TieBreakerRecord) -> bool:
-        """If the record still has the content `expected`, replace this content by `new`. Returns False if the record's
-        content is no longer `expected`.
+        """Replace the content `expected` by `new`. Returns False if the record has another content.
 
         Raises:
-            Unavailable: the tie-breaker did not confirm the change. `outcome` is NOT_APPLIED if the record certainly
-                stays unchanged, otherwise UNKNOWN.
+            Unavailable: the change was not confirmed. `outcome` is NOT_APPLIED or UNKNOWN.
         """
         ...
 
@@ -109,18 +100,14 @@ class TieBreaker:
         self._timer: asyncio.TimerHandle | None = None
         self._obstacle: Obstacle | None = None
         self.content: TieBreakerRecord | None = None
-        """What the tie-breaker's record contained when it was last read; None if it cannot be read, or there is
-        none.
-        """
+        """The record's content at the last read; None if it cannot be read, or there is no record."""
         self.read_at = 0.0
         """Time at which the tie-breaker's record could last be read, in seconds since 1970; 0 if it was never read."""
         self.trouble = ""
         """Why the tie-breaker's record cannot be read; empty if it can."""
 
     def explain(self, trace: Iterable[TraceEvent]) -> None:
-        """Log whether the tie-breaker has let half of the voters continue alone. If the tie-breaker cannot be used, log
-        the reason once.
-        """
+        """Log whether half of the voters may continue alone, or, once, why the tie-breaker cannot be used."""
         for event in trace:
             match event:
                 case TieBreakAnswered(term, half) if event.is_won:
@@ -133,16 +120,12 @@ class TieBreaker:
                     self._obstacle = obstacle
 
     def ask(self, request: TieBreak) -> None:
-        """Send a request to the tie-breaker's record, as soon as no other request is in progress. A new request
-        replaces a request that still waits.
-        """
+        """Send a request as soon as no other one is in progress. It replaces a request that still waits."""
         self._next = request
         self.look()
 
     def look(self) -> None:
-        """Read the tie-breaker's record now. Call this method when the node starts, and when the member table might
-        name another tie-breaker.
-        """
+        """Read the record now: at the start, and when the member table might name another one."""
         if not self._is_writing:
             self._begin()
 
@@ -181,9 +164,7 @@ class TieBreaker:
             self._timer = self._loop.call_later(delay_s, self.look)
 
     async def _carry_out(self, request: TieBreak | None) -> TieBreakerRecord | None:
-        """Send a request to the tie-breaker, and return the new content of its record; None if the content is
-        unknown.
-        """
+        """Send a request, and return the record's new content; None if it is unknown."""
         port = self._port()
         if port is None:
             self.trouble = ""
@@ -207,8 +188,8 @@ class TieBreaker:
             return None
 
     def _is_current(self, request: TieBreak) -> bool:
-        """Whether the request belongs to the current term, and this node has applied the latest membership change. A
-        node that has not applied the latest membership change might use the address of an old tie-breaker record.
+        """Whether the request belongs to the current term, and the latest membership change is applied. Otherwise, this
+        node might use an old record.
         """
         raft = self._raft
         return request.new.term == raft.term and raft.applied_index >= raft.membership_index

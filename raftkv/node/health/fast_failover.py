@@ -1,9 +1,8 @@
 """Elections after the death of the leader's process, without waiting for the election timeout.
 
-All followers detect the death of the leader's process within a few milliseconds. Followers start elections in the order
-of their ranks, so the first follower usually has a majority before the second one starts. A voter that has not detected
-the leader's death yet refuses its vote, so each follower tries several times. A follower must still win a pre-vote
-before it can request votes.
+All followers detect the death within a few milliseconds. They campaign in the order of their ranks, so the first
+usually has a majority before the second starts. A voter that has not detected the death yet refuses its vote, so each
+follower tries several times. It must still win a pre-vote first.
 """
 
 from __future__ import annotations
@@ -15,9 +14,7 @@ from raftkv.raft import Raft, RoleName
 from raftkv.raft.types import NodeId
 
 TURN_S = 0.015
-"""After the leader has died, the followers campaign one after the other, in order of rank, at this interval in seconds.
-On a quiet host, an election takes about half of this interval.
-"""
+"""Interval between the campaigns of the followers. On a quiet host, an election takes about half of it."""
 TRIES_MAX = 10
 """After this many campaigns without success, the node no longer campaigns early, but waits for the election timeout."""
 

@@ -75,8 +75,7 @@ HELD_UP_S = 0.15
 """Minimum delay of the event loop that is recorded: half of the shortest useful election timeout."""
 TEXT_CHARACTERS_MAX = 500
 BURST = 3
-"""The first repetitions of an event, up to this number, are all recorded; later ones are recorded less and less often.
-"""
+"""Number of repetitions of an event that are all recorded. Later ones are recorded less and less often."""
 QUIET_S = 3.0
 """If an event has not occurred for this number of seconds, the count of its repetitions begins at zero again."""
 PAUSE_MAX_S = 600.0
@@ -92,9 +91,7 @@ _BACKUP = b'"kind":"backup"'
 
 
 class FlightPort(Protocol):
-    """Stores the lines of a flight record. The method `append` returns immediately, and never waits until the line is
-    on disk.
-    """
+    """Stores the lines of a flight record. `append` never waits for the disk."""
 
     def append(self, line: bytes) -> None: ...
 
@@ -168,9 +165,7 @@ class FlightRecord:
         self.leader_since = 0.0
         """Time at which this node learned of the current leader; 0 if there is none."""
         self.failover_at = self.failover_s = 0.0
-        """Time at which the leader last changed; 0 if it has not changed since this node started. `failover_s` tells
-        how long this node was without a leader during the last change of the leader.
-        """
+        """Time of the last change of the leader, or 0; and how long this node was without a leader then."""
         self._last_leader = NO_NODE
         self.since = next((at for line in earlier if (at := _moment_of(line))), wall())
         """Time of the oldest event that the flight record still contains."""
@@ -190,10 +185,7 @@ class FlightRecord:
         name_of: Callable[[NodeId], str],
         tie_breaker_trouble: Callable[[], str] = str,
     ) -> None:
-        """Set the Raft core whose events are recorded. `tie_breaker_trouble` returns the reason why the tie-breaker's
-        record cannot be read. If the tie-breaker's record can be read, or if there is no tie-breaker, the function
-        returns an empty string.
-        """
+        """Set the Raft core to record. `tie_breaker_trouble` returns why the tie-breaker cannot be read, if so."""
         self._raft = raft
         self._tick_ms = tick_s * 1000
         self._ask_name = name_of
@@ -203,17 +195,14 @@ class FlightRecord:
     def attach(
         self, *, links: Callable[[], Mapping[NodeId, str | None]], sync_since: Callable[[], float | None]
     ) -> None:
-        """Set two functions that return details about this node. The results of both functions are recorded with every
-        important event. `links` returns the state of each connection to another member, which is None for a working
-        connection. `sync_since` returns the start time of the log sync in progress.
+        """Set the sources of evidence. `links` returns the state of each connection to a peer, None if it works.
+        `sync_since` returns the start time of the log sync in progress.
         """
         self._links = links
         self._sync_since = sync_since
 
     def lines(self, bytes_max: int) -> tuple[list[bytes], bool]:
-        """The newest lines of the record, at most `bytes_max` in total, oldest first. The second result is True if
-        older lines were left out because of `bytes_max`.
-        """
+        """Return the newest lines within `bytes_max`, oldest first, and whether older ones were left out."""
         lines = self._port.lines(bytes_max)
         return lines, len(self._port.lines(EVERYTHING)) > len(lines)
 
@@ -246,9 +235,7 @@ class FlightRecord:
         self._write("failed", error=f"{type(error).__name__}: {error}"[:TEXT_CHARACTERS_MAX])
 
     def _how_it_ended(self) -> dict[str, Any] | None:
-        """Return how the node's previous process ended. The result is None if the flight record contains no earlier
-        process.
-        """
+        """Return how the node's previous process ended; None if none is recorded."""
         last = self._previous
         if not last:
             return None
@@ -291,9 +278,7 @@ class FlightRecord:
             self._record("held-up", lag_ms=_ms(lag_s))
 
     def snapshot(self, state: str, *, peer: NodeId = NO_NODE, index: int, reason: str = "") -> None:
-        """Record that a snapshot was sent, could not be sent, or was installed; `state` is `sent`, `failed` or
-        `installed`.
-        """
+        """Record a snapshot whose `state` is `sent`, `failed` or `installed`."""
         self._record(
             "snapshot", state=state, index=index, peer=self._name_of(peer) if peer else "", reason=reason or None
         )
@@ -330,9 +315,7 @@ class FlightRecord:
             self._record("no-leader")
 
     def _record_failover(self, leader: NodeId) -> None:
-        """When there is a new leader, record how long this node was without one, measured from the previous leader's
-        last message.
-        """
+        """Record how long this node was without a leader, from the previous leader's last message."""
         if self._last_leader not in (NO_NODE, leader) and self._last_leader in self._heard:
             self.failover_at = self._wall()
             self.failover_s = self._clock() - self._heard[self._last_leader]
@@ -480,9 +463,7 @@ class FlightRecord:
         self._port.append(_encoded(event))
 
     def _times_again(self, kind: str, fields: Mapping[str, Any]) -> int | None:
-        """Decide whether a repeated event is recorded again. Return None if the event is not recorded this time. If the
-        event is recorded, return how many identical events were left out since the last recorded one.
-        """
+        """Return how many repetitions of an event were left out, or None if this one is left out, too."""
         now = self._clock()
         key = _encoded({"": kind, **{n: v for n, v in fields.items() if n not in _VOLATILE}}).decode()
         repeat = self._repeats.pop(key, None)

@@ -5,13 +5,12 @@
     the event loop is often late ───┼─► HealthJudge ─► Health (severity, reasons) ─► the core, and the other nodes
     the disk is almost full ────────┘
 
-A leader can fail without dying: its process runs and sends heartbeats, but its disk hangs. Every node therefore judges
-its own health, and reports it to the leader with each heartbeat response. The Raft core compares how healthy the nodes
-are. If the leader is less healthy than a follower, it transfers leadership to this follower (see `raftkv.raft.leader`).
-If all nodes are equally unhealthy, as with a shared disk, the leader stays.
+A leader can fail without dying: its process sends heartbeats, but its disk hangs. Every node therefore judges its own
+health, and reports it with each heartbeat response. A leader transfers leadership to a follower that is healthier
+(`raftkv.raft.leader`). If all nodes are equally unhealthy, as with a shared disk, it stays.
 
-As soon as a node has one of these problems, it counts as unhealthy. The node counts as healthy again only after
-`recovery_s` without any problem, so that leadership does not move back and forth.
+A node is unhealthy as soon as it has one of these problems, and healthy again only after `recovery_s` without any, so
+that leadership does not move back and forth.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ class Severity(IntEnum):
     SLOW = 1
     """The event loop is too slow."""
     STUCK = 2
-    """A log write takes too long, or the state machine's thread makes no progress."""
+    """A log write takes too long, or the apply thread makes no progress."""
     FULL = 3
     """The disk has almost no space for the log. The next write to the log might stop the node."""
 
@@ -46,14 +45,10 @@ class Health:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Watchdogs:
-    """The limits above which the health checks report a problem. If a threshold is 0, the check with this threshold is
-    off.
-    """
+    """The thresholds of the health checks. 0 turns a check off."""
 
     fsync_s: float = 0.3
-    """Maximum duration of a log write. On a healthy disk under full load, a log write takes about 10 ms, and at most
-    100 ms.
-    """
+    """Maximum duration of a log write. A healthy disk under full load takes about 10 ms, and at most 100 ms."""
     apply_s: float = 0.5
     """Maximum time without progress while entries wait to be applied."""
     loop_s: float = 0.25
@@ -77,9 +72,7 @@ class HealthSample:
     disk_free_bytes: int | None = None
     """Free space on the disk; None if unknown."""
     space_look_s: float = 0.0
-    """Time, in seconds, that the current check of the free disk space has taken so far; 0 if no check is in progress.
-    If the disk hangs, the check of its free space can take very long, as a write to the log can.
-    """
+    """Duration so far of the check of the free space, which can hang like a write; 0 if none is in progress."""
 
 
 class HealthJudge:
@@ -96,9 +89,7 @@ class HealthJudge:
         return self._health
 
     def observe(self, signs: HealthSample, now_s: float) -> Health:
-        """Return the node's health, taking this sample into account. Call this method at every tick, with the time of
-        any monotonic clock.
-        """
+        """Return the node's health after this sample. Call it at every tick, with the time of a monotonic clock."""
         found = self._symptoms(signs, now_s)
         if found:
             self._sick_at = now_s

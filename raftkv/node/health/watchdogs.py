@@ -1,4 +1,4 @@
-"""Measures whether the disk, the log's thread, the state machine's thread and the event loop work normally."""
+"""Measures whether the disk, the log's thread, the apply thread and the event loop work normally."""
 
 from __future__ import annotations
 
@@ -91,9 +91,7 @@ class HealthMonitor:
 
     @property
     def is_watching(self) -> bool:
-        """Whether this node's health must be checked at every tick. Frequent checks are necessary while a log write is
-        in progress, and while the node is unhealthy.
-        """
+        """Whether the health must be checked at every tick: during a log write, and while the node is unhealthy."""
         return self._log_write_since() is not None or self.health.severity is not Severity.WELL
 
     def look(self, raft: Raft, *, apply_queued_index: int, loop_lag_s: float) -> Health:

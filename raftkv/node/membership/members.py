@@ -49,19 +49,13 @@ Forward = Callable[[NodeId, Change, float], Awaitable[MemberTable]]
 
 LOOK_AGAIN_S = 0.005
 ATTEMPT_MIN_S = 0.001
-"""If the remaining time is shorter than this number of seconds, the node does not start another attempt to change the
-membership.
-"""
+"""With less time left, no further attempt is made."""
 TRY_AGAIN_S = 0.05
-"""If the leader has failed, or has refused the membership change, wait this number of seconds before the next attempt.
-"""
+"""Pause before the next attempt, after the leader has failed or has refused the change."""
 HAND_OVER_S = 2.0
 HEALTH_WAIT_S = 1.0
 FORWARD_S = 3.0
-"""Timeout for the leader's answer to a membership change, because the leader might have stopped responding. If the
-leader does not answer in this time, the node checks whether the membership change took effect, and looks for a new
-leader.
-"""
+"""Timeout for the leader's answer. The node then checks whether the change took effect, and looks for a new leader."""
 
 
 NEW_MEMBER_BYTES_MAX = 64 * 1024
@@ -87,9 +81,7 @@ class Members:
         self._connected = connected
         self._one_at_a_time = asyncio.Lock()
         self.rebuilding: set[NodeId] = set()
-        """Members that have lost their data, and have asked to be replaced. A member that asks to be replaced is
-        certainly running, and its version supports the replacement of members without data.
-        """
+        """Members that have lost their data and asked to be replaced. They certainly run, and support this."""
 
     async def change(self, change: Change, *, timeout_s: float) -> MemberTable:
         """Carry out a membership change, and return the member table after the change was committed. During an
@@ -171,13 +163,8 @@ class Members:
     async def _demote(self, voter: NodeId, term: int) -> None:
         """Make a voter a learner before it is removed, if its removal would need a joint configuration.
 
-        A removed member stops when it applies its removal, and from then on its peers refuse its connections. If a
-        voter is removed through a joint configuration, the cluster might still need an acknowledgement from this voter.
-        The removal of a learner needs no joint configuration, and no acknowledgement from the learner.
-
-        Raises:
-            Unavailable: the voter could not be turned into a learner first, because this node is no longer the leader.
-                The member was not removed.
+        A removed member stops when it applies its removal, but a joint configuration might still need its
+        acknowledgement. The removal of a learner needs neither.
         """
         raft = self._node.raft
         current = raft.membership
@@ -189,14 +176,12 @@ class Members:
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def exchange(self, promoted: Collection[NodeId], demoted: Collection[NodeId], *, timeout_s: float) -> None:
-        """In a single membership change, turn some learners into voters, and some voters into learners. This method may
-        only be called on the leader.
+        """On the leader, turn some learners into voters and some voters into learners, in one membership change.
 
         Raises:
             FailedPrecondition: the members have changed, or a learner has not caught up.
             Unavailable: this node is not the leader, or another change is in progress.
-            DeadlineExceeded: the membership change was not committed in time, but might still be committed later. The
-                outcome is unknown.
+            DeadlineExceeded: the change was not committed in time, so its outcome is unknown.
         """
         try:
             async with asyncio.timeout(timeout_s), self._one_at_a_time:
@@ -212,9 +197,7 @@ class Members:
             raise DeadlineExceeded(TIMED_OUT, outcome=Outcome.UNKNOWN) from None
 
     async def _safe(self, table: MemberTable, change: Change) -> None:
-        """Repeat `check_safe` until it succeeds, for up to `HEALTH_WAIT_S`, because a new leader needs time to receive
-        messages from all members.
-        """
+        """Repeat `check_safe` for up to `HEALTH_WAIT_S`, because a new leader first needs messages from all members."""
         end = asyncio.get_running_loop().time() + HEALTH_WAIT_S
         while True:
             try:
@@ -235,11 +218,7 @@ class Members:
         return answering | {raft.node_id}
 
     async def _hand_over(self) -> None:
-        """Transfer leadership before this leader is removed, so that the cluster is never without a leader.
-
-        Raises:
-            Unavailable: another node is the leader now.
-        """
+        """Transfer leadership before this leader is removed, and raise Unavailable so that the request moves on."""
         status = self._node.raft.status()
         voters = {node: one for node, one in status.followers.items() if not one.is_learner and one.recent_active}
         if not voters:
@@ -282,12 +261,7 @@ class Members:
             raise Unavailable(LEADER_CHANGED, outcome=Outcome.NOT_APPLIED) from None
 
     async def _committed(self, index: int, term: int) -> None:
-        """Wait until the entry at `index` is committed.
-
-        Raises:
-            Unavailable: this node has lost its leadership, so it does not know whether the entry will be committed. The
-                outcome is unknown.
-        """
+        """Wait until the entry at `index` is committed. If leadership is lost first, the outcome is unknown."""
         raft = self._node.raft
         while raft.commit_index < index and (raft.term, raft.role) == (term, RoleName.LEADER):
             if self._node.stopped.done():

@@ -1,10 +1,7 @@
-"""Records new members that are not in the member table yet. A new member appears in the member table only after the log
-entry that adds it is applied.
+"""Records members whose addition is in the log, but not yet applied to the member table.
 
-When a log entry with a membership change is appended, the new membership takes effect immediately, even before the
-entry is committed (Raft dissertation §4.1). If the leader is lost before the addition of a member is committed, the
-remaining members might need the new member's vote. To connect to a new member, the remaining members use the address in
-the entry that adds it.
+A membership takes effect when its entry is appended (Raft dissertation §4.1). If the leader is lost before the commit,
+the remaining members might need the new member's vote. They connect to the address in the entry.
 """
 
 from __future__ import annotations
@@ -22,9 +19,8 @@ class PendingMembers:
         self._members: dict[int, rpc_pb2.Member] = {}
 
     def appended(self, entries: Sequence[Entry]) -> bool:
-        """Record entries that were appended to the log. If the log already contained entries with the same or higher
-        indexes, the new entries have replaced them. Returns True if this call has changed the set of members that are
-        being added.
+        """Record appended entries, which replace those with the same or higher indexes. Returns whether the pending
+        members have changed.
         """
         gone = [index for index in self._members if index >= entries[0].index] if entries else []
         for index in gone:
@@ -37,9 +33,7 @@ class PendingMembers:
         return bool(gone or come)
 
     def applied(self, index: int) -> None:
-        """Forget the new members that were added by entries up to `index`, because the member table now contains
-        them.
-        """
+        """Drop the members that were added by entries up to `index`, because the member table now has them."""
         self._members = {at: member for at, member in self._members.items() if at > index}
 
     def beside(self, members: Iterable[rpc_pb2.Member]) -> list[rpc_pb2.Member]:

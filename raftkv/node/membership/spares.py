@@ -32,9 +32,8 @@ from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import Membership, NodeId
 
 SETTLE_S: Final = 60.0
-"""After a voter was replaced by a learner, this replacement is not reversed for this number of seconds. Surplus voters
-are demoted only when the set of voters has not changed for this number of seconds, because an administrator might be
-replacing a member by hand.
+"""Time for which a replacement is not reversed. Surplus voters are demoted only after this time without a change,
+because an operator might be replacing a member by hand.
 """
 
 
@@ -43,9 +42,7 @@ class Standing:
     """What the leader knows about one member."""
 
     gone_s: float = 0.0
-    """Number of seconds for which the member has not answered, or could not write to its disk; 0 if the member
-    works.
-    """
+    """Time for which the member has not answered, or could not write to its disk; 0 if it works."""
     is_current: bool = False
     """Whether this member is healthy, and has received almost all log entries."""
     zone: str = ""
@@ -61,8 +58,7 @@ class Exchange:
     promoted: frozenset[NodeId] = frozenset()
     demoted: frozenset[NodeId] = frozenset()
     wait_s: float = 0.0
-    """Number of seconds until this change of the voters should be made, if no member fails or recovers in the meantime.
-    """
+    """Time until this change is due, unless a member fails or recovers first."""
 
 
 def next_exchange(
@@ -127,9 +123,8 @@ def _filled(
     *,
     has_tie_breaker: bool,
 ) -> Exchange | None:
-    """If the cluster has fewer voters than configured, choose learners that should become voters. If the cluster has a
-    tie-breaker and two zones, both zones keep equal numbers of voters. If a learner lost its vote a short time ago,
-    because it was replaced, it becomes a voter again only if no other learner is ready.
+    """Choose learners to fill missing votes. With a tie-breaker, two zones keep equal numbers of voters. A learner that
+    was replaced recently comes last.
     """
     voters, promoted, chosen = set(membership.voters), set[NodeId](), frozenset[NodeId]()
     lowest_lead = _difference_of_zones(voters, standings)
@@ -152,9 +147,7 @@ def _filled(
 def _reduced(
     leader: NodeId, membership: Membership, standings: Mapping[NodeId, Standing], surplus: int, *, quiet_s: float
 ) -> Exchange | None:
-    """If there are too many voters, demote some of them. Voters that do not answer are demoted first, followed by
-    voters whose zone contains the most voters.
-    """
+    """Demote surplus voters: first those that do not answer, then those of the zone with the most voters."""
     voters = set(membership.voters)
     for _ in range(surplus):
         voters.remove(
@@ -181,9 +174,7 @@ def _replaced(
     others = membership.voters - {gone}
 
     def exchange(spare: NodeId) -> Exchange:
-        """Return the change of the voters that promotes `spare` and demotes the missing voter. The change waits longer
-        than usual if it would restore a set of voters that was replaced a short time ago.
-        """
+        """Promote `spare` in place of the missing voter, later than usual if that reverses a recent change."""
         ended_s = recent_voters.get(others | {spare}, SETTLE_S)
         wait_s = max(0.0, replace_after_s - gone_s, SETTLE_S - ended_s)
         return Exchange(promoted=frozenset({spare}), demoted=frozenset({gone}), wait_s=wait_s)
@@ -198,9 +189,7 @@ def _replaced(
 def _shrunk(
     leader: NodeId, membership: Membership, standings: Mapping[NodeId, Standing], replace_after_s: float
 ) -> Exchange | None:
-    """Demote the voter that has not answered for the longest time, without a replacement. If both zones have the same
-    number of voters, one voter of the other zone becomes a learner, too, so that the numbers stay equal.
-    """
+    """Demote the voter that has been gone longest. If the two zones were equal, one of the other zone follows."""
     voters = membership.voters
     gone = max(voters, key=lambda node: (_gone_s(node, standings), node))
     gone_s, demoted = _gone_s(gone, standings), {gone}
@@ -260,17 +249,13 @@ def _are_two_zones(standings: Mapping[NodeId, Standing]) -> bool:
 
 
 def _lead_of_a_zone(voters: Collection[NodeId], standings: Mapping[NodeId, Standing]) -> int:
-    """If the members are in exactly two zones, return the difference between the numbers of voters in these zones.
-    Returns 0 if there are not exactly two zones, or if no voter of one zone answers.
-    """
+    """Like `_difference_of_zones`, but 0 if no voter of one zone answers."""
     answering = {_zone(node, standings) for node in voters if not _gone_s(node, standings)}
     return _difference_of_zones(voters, standings) if len(answering) == 2 else 0
 
 
 def _difference_of_zones(voters: Collection[NodeId], standings: Mapping[NodeId, Standing]) -> int:
-    """If the members are in exactly two zones, return the difference between the numbers of voters in these zones, even
-    if one zone has no voter. Otherwise, return 0.
-    """
+    """Return the difference between the numbers of voters of two zones; 0 unless there are exactly two."""
     if not _are_two_zones(standings):
         return 0
     counts = Counter(_zone(node, standings) for node in voters)

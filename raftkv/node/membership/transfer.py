@@ -19,9 +19,7 @@ from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE, NodeId
 
 LOOK_AGAIN_S = 0.005
-"""Interval between checks whether a leadership transfer has ended. On a quiet host, a leadership transfer takes about 5
-milliseconds.
-"""
+"""Interval between checks whether a transfer has ended. On a quiet host, one takes about 5 ms."""
 
 
 async def move_leader(node: Node, target: NodeId, *, timeout_s: float) -> None:
@@ -49,11 +47,7 @@ async def move_leader(node: Node, target: NodeId, *, timeout_s: float) -> None:
 
 
 async def step_down(node: Node, *, timeout_s: float) -> bool:
-    """If this node is the leader and there are other voters, transfer leadership to one of them.
-
-    Returns True if this node has given up its leadership within `timeout_s`. Returns False if the transfer failed, or
-    if this node was not the leader.
-    """
+    """If this node leads, transfer leadership to another voter. Returns whether it gave up leadership in time."""
     raft = node.raft
     if raft.role is not RoleName.LEADER or len(raft.membership.voters) < 2 or node.stopped.done():
         return False
@@ -67,9 +61,7 @@ async def step_down(node: Node, *, timeout_s: float) -> bool:
 
 
 async def hand_over(node: Node, *, timeout_s: float) -> None:
-    """If this node is the leader, transfer leadership, and wait for at most `timeout_s` until another node is the
-    leader.
-    """
+    """If this node leads, transfer leadership, and wait up to `timeout_s` for the new leader."""
     with suppress(TimeoutError, Unavailable):
         async with asyncio.timeout(timeout_s):
             if await step_down(node, timeout_s=timeout_s):

@@ -1,6 +1,4 @@
-"""While this node is the leader, promotes and demotes members to keep the configured number of voters. The module
-`spares` decides which members to promote and demote.
-"""
+"""On the leader, promotes and demotes members to keep the configured number of voters, as `spares` decides."""
 
 from __future__ import annotations
 
@@ -23,15 +21,15 @@ LOOK_S: Final = 0.25
 ANSWER_LOOK_S: Final = 0.002
 """Interval at which the leader checks for the answer of a learner that it is about to promote."""
 CHANGE_S: Final = 5.0
-"""Time limit for one change of the voters. If a change of the voters takes longer than this limit, this node stops
-waiting for it, and decides again from the current state of the members.
-"""
+"""Time after which the leader stops waiting for a change, and decides again."""
 
 
 class VoterKeeper:
-    """Args:
-    settings, connected, zones: see `VoterWatch`.
-    look_s: interval at which the state of the members is checked. The probation of learners is proportional to it.
+    """Carries out the changes that a `VoterWatch` plans.
+
+    Args:
+        settings, connected, zones: see `VoterWatch`.
+        look_s: interval at which the members are checked. The probation of learners is proportional to it.
     """
 
     def __init__(

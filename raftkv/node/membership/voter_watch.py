@@ -1,9 +1,7 @@
-"""Measures how long members have not answered, and plans the next change of the voters. `VoterWatch` starts no tasks
-and reads no clock.
+"""Measures how long members have not answered, and plans the next change of the voters, without tasks or a clock.
 
-Every node, and not only the leader, measures how long the other members have not answered. A change of the leader
-therefore does not postpone the replacement of a failed voter. If the measuring node itself was stalled, the time of the
-stall is not counted.
+Every node measures, so that a change of the leader does not postpone a replacement. Time in which the measuring node
+was stalled does not count.
 """
 
 from __future__ import annotations
@@ -21,9 +19,7 @@ from raftkv.raft.status import FollowerStatus
 from raftkv.raft.types import NodeId
 
 BEHIND_MAX: Final = 1000
-"""A learner is ready to become a voter if it lacks at most this many log entries. If a learner lacks only this number
-of log entries, it can receive them within a fraction of a second.
-"""
+"""A learner is ready to vote if it lacks at most this many entries, which it receives within a fraction of a second."""
 PROBATION_S: Final = 2.0
 """Time for which a learner that has returned must answer without interruption before a quorum may depend on it. A
 flapping link, or a host that hangs while it boots, often works for a shorter time.
@@ -31,14 +27,15 @@ flapping link, or a host that hangs while it boots, often works for a shorter ti
 
 
 class VoterWatch:
-    """Args:
-    settings: returns the cluster settings that this node has applied.
-    connected: returns the peers to which a connection is open.
-    zones: returns the zone of each member whose zone is known, including this node.
-    now_s: the current time. Later calls of `look` must use the same clock.
-    step_s: one call of `look` adds at most this number of seconds to the time for which a member has not answered. If
-        more time has passed since the previous call, this node itself was stalled.
-    probation_s: see `PROBATION_S`.
+    """One node's view of which members answer.
+
+    Args:
+        settings: returns the cluster settings that this node has applied.
+        connected: returns the peers to which a connection is open.
+        zones: returns the known zone of each member, including this node.
+        now_s: the current time, on the clock of later calls of `look`.
+        step_s: the most time that one call of `look` counts. After a longer interval, this node itself was stalled.
+        probation_s: see `PROBATION_S`.
     """
 
     def __init__(
@@ -75,9 +72,8 @@ class VoterWatch:
             if entry.membership is not None
             for voters in (entry.membership.voters, entry.membership.outgoing_voters)
         }
-        """Earlier sets of voters, and when each set was replaced. When the node starts, the dictionary contains all
-        sets of voters in the log, because these voters might have been replaced shortly before. If the entry that
-        introduced a set of voters was compacted, the set still appears in the joint configuration that replaced it.
+        """When each earlier set of voters was replaced. At the start, all sets in the log count as just replaced. A set
+        whose entry was compacted still appears in the joint configuration that replaced it.
         """
 
     @property
@@ -96,15 +92,11 @@ class VoterWatch:
         return {node: gone_s for node, gone_s in self._gone_s.items() if gone_s}
 
     def spares(self) -> list[NodeId]:
-        """Learners that are ready to become voters. The list is empty on followers, because only the leader knows which
-        learners are ready.
-        """
+        """Learners that are ready to become voters. Only the leader knows them."""
         return ready_spares(self._raft.membership, self._standings())
 
     def planned(self) -> Exchange | None:
-        """The next change of the voters, based on the last call of `look`. No change is returned if none is planned, or
-        if this node is not the leader.
-        """
+        """The next change of the voters after the last `look`, if this node leads and plans one."""
         raft, now_s = self._raft, self._now_s
         if raft.role is not RoleName.LEADER or not self.voters_wanted:
             return None
@@ -148,9 +140,7 @@ class VoterWatch:
         return 0.0 if node in self._newcomers else max(0.0, self._probation_s - self._answered_s.get(node, 0.0))
 
     def _present(self) -> set[NodeId]:
-        """Return the members that currently answer. A follower does not know which members answer the leader, so it
-        returns the members that are connected to itself.
-        """
+        """Return the members that answer or, on a follower, those that are connected to it."""
         raft, connected = self._raft, set(self._connected())
         if raft.role is RoleName.LEADER:
             connected &= {node for node, one in raft.status().followers.items() if _works(one)}

@@ -1,6 +1,4 @@
-"""Expires requests at their deadlines. All requests share one timer, because a timer for each request would cost more
-time than the answer to a read.
-"""
+"""Expires requests. They share one timer, because a timer for each would cost more than the answer to a read."""
 
 from __future__ import annotations
 
@@ -10,12 +8,10 @@ from heapq import heappop, heappush
 from typing import Any
 
 GRAIN_S = 0.01
-"""Deadlines are rounded to multiples of this interval, so that requests with almost the same deadline expire
-together.
-"""
+"""Deadlines are rounded to multiples of this interval, so that close ones expire together."""
 LONG_S = 10.0
-"""If a timeout is longer than this number of seconds, its deadline is rounded up in steps of about one second, or of up
-to a thirtieth of the timeout. Clients may choose any timeout, and each deadline needs memory until it has passed.
+"""Longer timeouts are rounded up in steps of about a second, or of up to a thirtieth. Clients may choose any timeout,
+and each deadline needs memory until it has passed.
 """
 LONG_BITS = 7
 """The step for timeouts of more than `LONG_S` seconds is at least 2**LONG_BITS intervals of `GRAIN_S` seconds."""
@@ -36,9 +32,8 @@ class Deadlines:
         """A single timer, which is set to the earliest deadline of all requests."""
 
     def add(self, seconds: float) -> Slot:
-        """Return the group of requests whose deadline is about `seconds` from now. The caller must add its own future
-        to this group, together with the function to call if the deadline passes first. When the request has ended, the
-        caller must remove its future from the group.
+        """Return the group of requests that expire in about `seconds`. The caller adds its future with the function to
+        call at the deadline, and removes it when the request ends.
         """
         seconds = min(seconds, LONGEST_S)
         number = int((self._loop.time() + seconds) / GRAIN_S)

@@ -14,11 +14,7 @@ class LeaderWaiters:
         self._waiters: list[asyncio.Future[None]] = []
 
     async def next_change(self) -> None:
-        """Wait until this node has a new leader, or has lost its leader.
-
-        Raises:
-            Unavailable: the node stops.
-        """
+        """Wait until the leader changes or is lost. Raises Unavailable if the node stops."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.append(waiter)
         await waiter

@@ -4,13 +4,12 @@
                              ▲                                      │
                              └── proposed again: new leader, rejected, or lost on the way
 
-The state machine applies each (origin, incarnation, sequence) only once, so a batch may be proposed any number of
-times. A request does not fail during an election, because its batch is proposed again to the next leader. An older copy of a data
-directory repeats an incarnation, so a server begins its sequence numbers at the time of its start, in microseconds.
-Otherwise, its requests could get the responses to the batches of the other run.
+A batch contains the commands that were queued while earlier batches were in progress, and need not be full.
 
-A batch contains the commands that were queued while earlier batches were in progress. A batch does not have to be full
-to be sent.
+The state machine applies each (origin, incarnation, sequence) only once, so a batch may be proposed again to the next
+leader, and no request fails because of an election. An older copy of a data directory repeats an incarnation, so the
+sequence numbers begin at the time of the start, in microseconds. Otherwise, requests could get the responses of the
+other run.
 """
 
 from __future__ import annotations
@@ -32,23 +31,16 @@ from raftkv.state.auth import NOBODY, Caller
 
 BATCH_BYTES_MAX = 1024 * 1024
 BATCH_COMMANDS_MAX = 4096
-"""Maximum number of commands in a batch. Larger batches would increase response times, because all callers wait until
-the whole batch is applied. Each operation of a large txn counts as one command.
-"""
+"""All callers wait until their whole batch is applied. Each operation of a large txn counts as one command."""
 BATCHES_IN_FLIGHT_MAX = 8
-"""Maximum number of batches that were proposed and have no result yet. This limit is high enough to keep the followers
-busy.
-"""
+"""Maximum number of proposed batches without a result; enough to keep the followers busy."""
 BATCHES_AT_ONCE = 2
-"""While this many batches are in progress, a batch that is not full is sent at most once per tick. On a fast network,
-this limit leads to fewer and larger batches. In a measurement with unary puts, a node processed a sixth more puts per
-second with this limit than with a limit of eight batches. On a slow network, a new command does not have to wait for
-the results of earlier batches, because one more batch may be sent at each tick.
+"""While this many batches are in progress, one that is not full is sent at most once per tick. On a fast network,
+batches are then larger, which gave a sixth more unary puts per second than a limit of eight. On a slow network, a new
+command still need not wait for the results of earlier batches.
 """
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
-"""Maximum size of the queue of commands. A request that does not fit into the queue fails with ResourceExhausted, unless
-the queue is empty.
-"""
+"""A request that does not fit into the queue fails with ResourceExhausted, unless the queue is empty."""
 _NUMBERS = b"\x18%b\x20%b"
 """The fields `sequence` and `settled_below` of a `CommandBatch`."""
 
@@ -95,9 +87,7 @@ class Proposals:
         self._in_flight: dict[int, Batch] = {}
         self._next_sequence = first_sequence
         self._may_overlap = False
-        """Whether one more batch may be sent although it is not full and `BATCHES_AT_ONCE` batches are in progress.
-        Each tick allows one additional batch.
-        """
+        """Whether this tick still allows one batch beyond `BATCHES_AT_ONCE`."""
 
     @property
     def is_idle(self) -> bool:
@@ -113,11 +103,7 @@ class Proposals:
         return len(self.queue) + sum(len(batch.submissions) for batch in self._in_flight.values())
 
     def submit(self, submission: Submission) -> None:
-        """Add a submission to the queue.
-
-        Raises:
-            ResourceExhausted: the queue is full, so the commands will not be applied.
-        """
+        """Queue a submission. Raises ResourceExhausted if the queue is full."""
         if self.queue and self._queue_bytes + len(submission.commands) > QUEUE_BYTES_MAX:
             raise ResourceExhausted(TOO_MANY_REQUESTS)
         self.queue.append(submission)
@@ -128,9 +114,7 @@ class Proposals:
         self._may_overlap = True
 
     def next_batch(self) -> Batch | None:
-        """Remove and return the next batch of queued commands. Returns None if no command is queued, or if enough
-        batches already wait for their results.
-        """
+        """Remove and return the next batch; None if nothing is queued, or enough batches are in progress."""
         if not self.queue or len(self._in_flight) >= BATCHES_IN_FLIGHT_MAX:
             return None
         if len(self._in_flight) >= BATCHES_AT_ONCE and self._queue_bytes < BATCH_BYTES_MAX:
@@ -188,11 +172,9 @@ class Proposals:
                 yield batch
 
     def resolve(self, sequence: int, answers: Sequence[Any] | None) -> bool:
-        """Send the responses to an applied batch. `answers` is None if the node received the effects of the batch in a
-        snapshot, because then the responses are not known.
+        """Send the responses to an applied batch. `answers` is None if its effects came in a snapshot.
 
-        Returns True if no older batch was still waiting for its result. If an older batch still has no result, it was
-        probably lost on its way to the leader.
+        Returns False if an older batch still waits, which was then probably lost on its way to the leader.
         """
         batch = self._in_flight.pop(sequence, None)
         if batch is None:
@@ -209,9 +191,7 @@ class Proposals:
         return is_oldest
 
     def fail_all(self, message: str, *, proposed: Outcome = Outcome.UNKNOWN) -> None:
-        """Fail all submissions. If a submission was already proposed, its error has the outcome that the argument
-        `proposed` specifies. The errors of all other submissions have the outcome NOT_APPLIED.
-        """
+        """Fail all submissions: proposed ones with the outcome `proposed`, the others with NOT_APPLIED."""
         in_flight, queue = self._in_flight, self.queue
         # The queue is emptied first, because a caller whose request fails might immediately send the next request.
         self._in_flight, self.queue, self._queue_bytes = {}, deque(), 0

@@ -1,13 +1,10 @@
-"""Linearizable reads. One round of heartbeats confirms all waiting reads at a log index, and the reads are answered
-when the entries up to this index are applied.
+"""Linearizable reads: one round of heartbeats confirms all waiting reads at a log index.
 
-    read ──► waiting ──► asked (one context for all waiting reads) ──► confirmed at an index ──► state machine ──►
-    response
+    read ──► waiting ──► asked (one context for all) ──► confirmed at an index ──► index applied ──► response
 
 A read that arrives during a round waits for the next one, because the round must start after the read (Raft
-dissertation §6.4). After a heartbeat round has confirmed some gets, the next heartbeat round starts only when all of
-these gets have their results. Under load, heartbeat rounds are therefore fewer and confirm more reads. Starting every
-heartbeat round immediately would almost halve the number of responses per second.
+dissertation §6.4). The next round starts only when the gets of the last one have their results, so that rounds under
+load are fewer and larger. Starting each at once would almost halve the number of responses per second.
 """
 
 from __future__ import annotations
@@ -25,15 +22,10 @@ from raftkv.node.requests.reply import Reply
 from raftkv.state.machine import Postponed, StateMachine
 
 ROUNDS_IN_FLIGHT_MAX = 1
-"""Maximum number of heartbeat rounds in progress that confirm reads. Reads that arrive during a round share the next
-round.
-"""
+"""Reads that arrive during a round of heartbeats share the next one."""
 LARGER_THAN_A_MESSAGE = "raftkv: the answer is larger than 2 GiB; ask for less at a time"
 JOB_WEIGHT_MAX = 256
-"""Maximum total weight of the reads that the state machine's thread runs as one group. The weight of a read is an
-estimate of its duration. Between two groups of reads, the thread applies the log entries that have arrived in the
-meantime.
-"""
+"""Maximum weight (estimated duration) of a group of reads. Between two groups, the apply thread applies entries."""
 
 
 @dataclass(slots=True, eq=False)
@@ -43,9 +35,7 @@ class Read:
     weight: int = 1
     """Highest possible cost of this read. The unit is the cost of reading a single key."""
     is_short: bool = False
-    """Whether the read gets only a few keys, so that the event loop may run it instead of the state machine's
-    thread.
-    """
+    """Whether the read gets only a few keys, so that the event loop may run it."""
 
 
 class Reads:
@@ -70,9 +60,8 @@ class Reads:
         self.waiting.append(read)
 
     def next_round(self) -> int | None:
-        """Return a new number for a call of `Raft.read_index`, with which all waiting reads are confirmed together.
-        Returns None if no read is waiting, or if reads of single keys from the last heartbeat round are not finished
-        yet.
+        """Return the number of a `Raft.read_index` call for all waiting reads; None if no read waits, or the gets of
+        the last round are unfinished.
         """
         if not self.waiting or len(self._asked) >= ROUNDS_IN_FLIGHT_MAX or self._gets:
             return None
@@ -86,9 +75,7 @@ class Reads:
         return context
 
     def answered(self, context: int, index: int | None) -> None:
-        """Process the answer to an earlier call of `Raft.read_index`, which is identified by its `context`. If `index`
-        is None, the answer confirms nothing, and the reads wait for another heartbeat round.
-        """
+        """Process the answer to `Raft.read_index`. Without an index, its reads wait for another round."""
         reads = self._asked.pop(context, None)
         if reads is None:
             return
@@ -98,17 +85,13 @@ class Reads:
             self.confirmed.append((index, reads))
 
     def ask_again(self) -> None:
-        """If the leader has changed or a message might be lost, all reads that are not confirmed yet must wait for
-        another heartbeat round.
-        """
+        """Let all unconfirmed reads wait for another round, after a change of the leader or a lost message."""
         for reads in self._asked.values():
             self.waiting.extend(reads)
         self._asked.clear()
 
     def take_ready(self, applied_index: int) -> list[Read]:
-        """Remove and return the confirmed reads for which all necessary log entries are applied, now that
-        `applied_index` was reached.
-        """
+        """Remove and return the reads that were confirmed at `applied_index` or before."""
         ready: list[Read] = []
         later: list[tuple[int, list[Read]]] = []
         for index, reads in self.confirmed:
@@ -121,15 +104,11 @@ class Reads:
         return ready
 
     def begin(self, reads: list[Read]) -> None:
-        """Record that the state machine's thread is now executing these reads. When the reads have their results,
-        `finish` is called, unless the node stops before.
-        """
+        """Record that the apply thread is executing these reads. `finish` follows, unless the node stops."""
         self._running.update(dict.fromkeys(reads))
 
     def finish(self, reads: list[Read], results: Any) -> list[Read]:
-        """Pass the result of each read to its caller. If the job ended before all reads were executed, return the
-        remaining reads.
-        """
+        """Pass each result to its caller, and return the reads that the job did not reach."""
         done, others = reads[: len(results)], reads[len(results) :]
         for read in done:
             self._running.pop(read, None)
@@ -157,11 +136,10 @@ def _fail(groups: Iterable[Iterable[Read]], message: str) -> None:
 
 
 def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
-    """On the state machine's thread, execute reads until their total weight reaches JOB_WEIGHT_MAX.
+    """On the apply thread, execute reads until their weight reaches JOB_WEIGHT_MAX. The caller runs the rest again.
 
-    Returns one result for each read that was executed. The caller must run the remaining reads again. If a read has
-    failed, its result is the RequestError. If the caller has stopped waiting for a read, the read is skipped and its
-    result is None.
+    The result of a failed read is its RequestError. A read whose caller no longer waits is skipped, with the result
+    None.
     """
     results: list[Any] = []
     weight = 0
@@ -185,9 +163,7 @@ def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
 
 
 def deliver(reads: list[Read], results: Any) -> None:
-    """Pass each result to the caller of the read, unless the caller has stopped waiting. Call this function on the
-    event loop.
-    """
+    """On the event loop, pass each result to its caller, unless it no longer waits."""
     for read, result in zip(reads, results, strict=True):
         if read.future.done():
             continue

@@ -9,15 +9,11 @@ from raftkv.errors import RequestError
 
 
 class Reply:
-    """Calls a function as soon as the result of a request, or its error, is known.
-
-    A `Reply` can replace an asyncio future, but has only the methods that proposals and reads need. If this class were
-    an asyncio future, the event loop would pass on the result only in its next iteration.
+    """Calls a function as soon as a request has its result. An asyncio future would wait for the next loop iteration.
 
     Args:
-        respond: function that is called with the result or a RequestError.
-        deadline: the group of requests with the same deadline (`Deadlines.add`). When the reply has its result, it is
-            removed from this group.
+        respond: called with the result or a RequestError.
+        deadline: the group from `Deadlines.add`, which the reply leaves when it has its result.
     """
 
     __slots__ = ("_deadline", "_is_done", "_respond")

@@ -36,10 +36,8 @@ from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 
 CONTEXT_BITS = 40
-"""Number of low bits in a ReadIndex context that count the heartbeat rounds since the node's start. A ReadIndex context
-is an integer that identifies one heartbeat round. The higher bits of a ReadIndex context contain the node's
-incarnation, which grows at each start. A late response to a request from before a restart therefore never matches a
-current read.
+"""The low bits of a ReadIndex context count the heartbeat rounds, and the high bits hold the node's incarnation. A late
+response from before a restart therefore matches no current read.
 """
 
 
@@ -71,13 +69,9 @@ class Requests:
         self._retry_timer = RetryTimer(repropose_ticks)
         self._deadlines = Deadlines(self._loop)
         self._is_leader_awaited = False
-        """Whether the Raft core has refused a request, for example because there is no leader. At the next tick, the
-        refused request is passed to the Raft core again.
-        """
+        """Whether the Raft core has refused a request, which is then tried again at the next tick."""
         self._has_unproposed = False
-        """Whether the Raft core refused the last attempt to propose unfinished batches of commands again. The node then
-        makes another attempt later.
-        """
+        """Whether the Raft core refused to propose unfinished batches again, so that another attempt is needed."""
         self._is_refusing = False
         self._has_stopped = False
         self.proposals_failed = 0
@@ -97,9 +91,7 @@ class Requests:
         timeout_s: float,
         operations: int = 0,
     ) -> Reply:
-        """Do the same as `Node.submit`, but pass the result to a function instead of a waiting asyncio task. The
-        function `respond` gets the responses or an error. `respond` might be called before this method returns.
-        """
+        """Like `Node.submit`, but pass the responses or the error to `respond`, possibly before this call returns."""
 
         def count_and_respond(result: Any) -> None:
             self.proposals_failed += isinstance(result, RequestError)
@@ -131,9 +123,7 @@ class Requests:
         is_short: bool = False,
         is_local: bool = False,
     ) -> Reply:
-        """Read the state, and pass the result or an error to the function `respond`. An asyncio task can use
-        `Node.read` or `Node.read_local` instead. `respond` might be called before this method returns.
-        """
+        """Like `Node.read`, but pass the result or the error to `respond`, possibly before this call returns."""
         deadline = self._deadlines.add(timeout_s)
         reply = Reply(respond, deadline)
         deadline[reply] = lambda: _time_out(reply)
@@ -161,8 +151,7 @@ class Requests:
     def refuse(self, is_refusing: bool) -> None:
         """Refuse requests while the node is cut off, because another node might answer at once.
 
-        Requests that were never proposed fail with the outcome NOT_APPLIED. Requests that were already proposed fail
-        with the outcome UNKNOWN, because they might still be applied.
+        The outcome is UNKNOWN for those that were already proposed, and NOT_APPLIED for the others.
         """
         self._is_refusing = is_refusing
         if is_refusing:
@@ -207,9 +196,7 @@ class Requests:
             self._raft.read_index(context)
 
     def retry_unresolved(self) -> None:
-        """If the leader has changed or a message might be lost, send all batches and reads again that have no result
-        yet.
-        """
+        """Send all unanswered batches and reads again, after a change of the leader or a lost message."""
         self._reads.ask_again()
         self._has_unproposed = False
         if self._raft.leader == NO_NODE:
@@ -234,9 +221,7 @@ class Requests:
         self._retry_timer.refused()
 
     def confirmed(self, states: Iterable[ReadState], *, applied_index: int) -> None:
-        """Process answers to `Raft.read_index`. Reads whose index is at most `applied_index` are executed on the state
-        machine's thread.
-        """
+        """Process answers to `Raft.read_index`, and execute the reads whose index is applied."""
         for state in states:
             self._reads.answered(state.context, state.index)
             self._is_leader_awaited |= state.index is None
@@ -244,17 +229,13 @@ class Requests:
             self._run_reads(self._reads.take_ready(applied_index))
 
     def applied(self, batches: Sequence[Any]) -> None:
-        """Send clients the responses to their requests. `batches` contains the batches of commands that were applied,
-        and the result of each batch.
-        """
+        """Send clients the results of applied batches."""
         for batch in batches:
             if self._proposals.resolve(batch.sequence, batch.answers):
                 self._retry_timer.reset()
 
     def installed(self) -> None:
-        """After a snapshot was installed, stop waiting for the results of commands that the snapshot already contains.
-        The responses to such commands are lost.
-        """
+        """Stop waiting for commands that an installed snapshot already contains. Their responses are lost."""
         sequences = [batch.sequence for batch in self._proposals.unresolved()]
         origin = (self._proposals.origin, self._proposals.incarnation)
         self._applier.call(

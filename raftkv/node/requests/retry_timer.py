@@ -1,26 +1,18 @@
-"""Determines after how many ticks a node repeats an unanswered request to the leader. The time between repetitions
-grows until a request succeeds.
+"""Decides when a node repeats an unanswered request to the leader.
 
-Messages can be lost, so requests must be repeated. Repeating requests too often would slow down a slow quorum even
-more.
+The interval grows until a request succeeds, because frequent repetitions would slow down a slow quorum even more.
 """
 
 from __future__ import annotations
 
 REFUSED_TICKS = 2
-"""If the leader refuses a request, the request is repeated after this number of ticks. After each further refusal, the
-delay is twice as long.
-"""
+"""Delay after the leader has refused a request. It doubles with each further refusal."""
 DOUBLINGS_MAX = 3
 """After each repetition without an answer, the delay before the next one doubles, up to this number of times."""
 
 
 class RetryTimer:
-    """Counts the ticks until a request to the leader must be repeated.
-
-    Args:
-        usual_ticks: number of ticks without an answer after which a request counts as lost.
-    """
+    """Counts the ticks until a request is repeated. After `usual_ticks` without an answer, it counts as lost."""
 
     def __init__(self, usual_ticks: int) -> None:
         self._usual_ticks = usual_ticks
