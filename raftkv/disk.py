@@ -28,9 +28,7 @@ NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class disk_errors:  # noqa: N801 - used like a function
-    """A context manager that converts an OSError in its block to `StorageError` or `DiskFullError`. The error message
-    begins with the text in `what`.
-    """
+    """Convert an OSError to `StorageError` or `DiskFullError`, whose message begins with `what`."""
 
     def __init__(self, what: object) -> None:
         self._what = what

@@ -7,14 +7,11 @@ from collections.abc import Sequence
 from typing import Final
 
 BOUNDS_S: Final = tuple(0.001 * 2**power for power in range(14))
-"""Upper bounds of the histogram's buckets, from 1 ms to 8.192 s. The last bucket of the histogram has no upper bound.
-"""
+"""Upper bounds of the buckets, from 1 ms to 8.192 s. A last bucket has no bound."""
 
 
 class Durations:
-    """A histogram that one thread updates and other threads read. A thread that reads the histogram might see a new
-    value of `counts` with an old value of `total_s`.
-    """
+    """A histogram that one thread updates. Readers might see new `counts` with an old `total_s`."""
 
     __slots__ = ("bounds_s", "counts", "total_s")
 

@@ -8,9 +8,7 @@ from typing import Final
 
 LOG_AGAIN_S: Final = 600.0
 KEYS_MAX: Final = 100
-"""Maximum number of different refusals in the cache. When the cache is full, it is cleared. The cache needs a limit,
-because untrusted peers can cause any number of different refusals.
-"""
+"""Clear the cache at this size: untrusted peers choose the texts."""
 
 
 class LogOnce:

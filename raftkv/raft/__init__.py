@@ -51,10 +51,9 @@ Modules:
 Decisions:
 
 - PreVote and CheckQuorum are always on (dissertation §9.6, §6.2). A voter that received a message from its leader
-  within an election timeout grants no vote (§4.2.3). A voter may vote despite a recent message from its leader in three
-  cases: the leader itself requested the election (leadership transfer), the leader resigned (`Resigned`), or the driver
-  saw the leader's process die (`leader_gone`). A vote despite a live leader is safe, because an election is decided by
-  votes and logs alone. If a live leader is mistaken for a dead one, the mistake costs at most one election.
+  within an election timeout grants no vote (§4.2.3). There are three exceptions: a leadership transfer, a leader that
+  has resigned (`Resigned`), and one whose process the driver saw die (`leader_gone`). They are safe, because votes and
+  logs alone decide an election. Mistaking a live leader for a dead one costs at most one election.
 - After a leader's failure, the followers do not all campaign at the same time, but one after the other, in order of
   rank. Each follower has enough time to win its election (`State.draw_election_timeout`). The first candidate therefore
   usually wins before the second one campaigns. If no leader was known, the election timeout is random, as in the Raft
@@ -62,8 +61,7 @@ Decisions:
 - If a leader was silent for long but turns out to be alive, the election timeout grows to at most twice its configured
   length (`election_timeout`). A short timeout can therefore be configured.
 - A leader that steps down tells its followers, so that they need not wait for an election timeout.
-- A node detects that it is cut off from the cluster (`connectivity`). A node that is cut off refuses requests, so that
-  its clients use another node.
+- A node that is cut off from the cluster refuses requests, so that its clients use another node (`connectivity`).
 - Each node measures how unhealthy it is (`Raft.set_severity`). An unhealthy leader transfers leadership to a healthier
   follower. If the transfer fails, the leader resigns. Leadership does not move if all nodes are equally unhealthy.
 - A membership takes effect when its entry is appended, and is rolled back if that entry is truncated. A change of more

@@ -1,10 +1,9 @@
-"""The two roles of a node that wants to become the leader. A pre-candidate asks the voters whether they would vote for
-it, and a candidate requests their votes. If exactly half of the voters support a node, the tie-breaker, a small record
-outside the cluster, can decide the election.
+"""The two roles of a node that wants to lead: a pre-candidate asks whether it would get votes, a candidate requests
+them.
 
-PreVote (dissertation §9.6) ensures that a node raises the term only if it can win an election. A node cannot win, for
-example, if it is cut off, was removed, or lacks log entries. A candidate counts its own vote only after that vote is on
-disk.
+PreVote (dissertation §9.6) ensures that a node raises the term only if it can win. It cannot, for example, if it is cut
+off, was removed, or lacks log entries. A candidate counts its own vote only after that vote is on disk. If exactly half
+of the voters support a node, the tie-breaker can decide the election (`tie_breaker`).
 """
 
 from __future__ import annotations
@@ -23,9 +22,7 @@ from raftkv.raft.types import NodeId, Proposal
 
 
 class _Campaign:
-    """The common code of the roles PreCandidate and Candidate, which counts votes. In both roles, the node refuses
-    client requests, because it knows no leader.
-    """
+    """Counts votes for both roles. The node knows no leader, so it refuses client requests."""
 
     __slots__ = ("_votes",)
     wants_flush = False
@@ -58,9 +55,7 @@ class _Campaign:
         pass
 
     def _decide(self, state: State, voter: NodeId, *, granted: bool) -> Transition | None:
-        """Count a voter's response to the vote request, but ignore repeated responses. Returns the next change of role
-        if the election is decided, otherwise None.
-        """
+        """Count a voter's first response. Returns the change of role if the election is decided."""
         if voter != state.node_id and voter not in self._votes:
             term = state.term + 1 if self.is_pre_vote else state.term
             state.trace(VoteCounted(voter, term, self.is_pre_vote, granted))
@@ -79,18 +74,15 @@ class _Campaign:
         raise NotImplementedError
 
     def _half(self, state: State) -> frozenset[NodeId]:
-        """Return the voters that voted for this node, or an empty set if the tie-breaker must not decide in their
-        favour. The tie-breaker can decide only if exactly half of all voters voted for this node.
-        """
+        """Return this node's supporters if the tie-breaker may decide in their favour, otherwise an empty set."""
         return state.half_among([node for node, granted in self._votes.items() if granted])
 
 
 class PreCandidate(_Campaign):
-    """A pre-candidate asks the other voters whether they would vote for it in the next term. The pre-candidate's own
-    term and vote do not change.
+    """Asks the other voters whether they would vote for this node in the next term, without changing its term or vote.
 
-    If only half of the voters grant the pre-vote, the pre-candidate starts an election after a delay, provided that the
-    tie-breaker can decide in favour of this half.
+    If only half of them would, it starts an election after a delay, provided that the tie-breaker can decide for this
+    half.
     """
 
     name = RoleName.PRE_CANDIDATE
@@ -120,9 +112,7 @@ class PreCandidate(_Campaign):
         return (self._on_tie(state) if is_tied else None) or super().tick(state, ticks)
 
     def _on_tie(self, state: State) -> Transition | None:
-        """Start an election with only half of the votes, if the tie-breaker's record permits it and the other voters
-        have had enough time to answer.
-        """
+        """Campaign with half of the votes, if the tie-breaker permits it and the others have had time to answer."""
         half = self._half(state)
         if not state.has_waited_for_other_half or not (half or state.tie_breaker):
             return None
@@ -177,9 +167,7 @@ class Candidate(_Campaign):
         return None
 
     def tie_breaker_read(self, state: State) -> Transition | None:
-        """Become the leader if the tie-breaker's record now contains this node's term and the voters that voted for
-        this node.
-        """
+        """Become the leader if the tie-breaker's record now names this node's term and supporters."""
         if self._asked is None:
             return None
         wanted, self._asked = self._asked.new, None

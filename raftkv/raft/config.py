@@ -1,6 +1,4 @@
-"""Configuration of the Raft core. All times in this configuration are measured in ticks. The code that calls
-`Raft.tick` determines how long a tick is.
-"""
+"""Configuration of the Raft core. Times are in ticks, whose length the caller of `Raft.tick` determines."""
 
 from __future__ import annotations
 
@@ -23,34 +21,22 @@ class RaftConfig:
     distinguishes two logs in which the same term had different leaders (`raftkv.lineage`).
     """
     election_timeout_ticks: int = 30
-    """A follower campaigns after this many ticks without a message from a leader, plus an offset that differs between
-    nodes.
-    """
+    """Ticks without a message from a leader after which a follower campaigns, plus an offset for each node."""
     heartbeat_interval_ticks: int = 5
     tie_break_wait_ticks: int = 0
-    """Minimum number of ticks without a leader before a node with only half of the votes asks the tie-breaker to decide
-    the election.
-    """
+    """Minimum ticks without a leader before a node with half of the votes asks the tie-breaker."""
     append_bytes_max: int = 1024 * 1024
-    """Maximum payload of one AppendRequest. A single entry that exceeds the limit is still sent, in a separate
-    AppendRequest.
-    """
+    """Maximum payload of one AppendRequest. A larger entry is sent alone."""
     inflight_appends_max: int = 64
     """Maximum number of AppendRequests to the same follower that wait for a response."""
     inflight_bytes_max: int = 16 * 1024 * 1024
     """Maximum total payload of the unanswered AppendRequests to one follower."""
     uncommitted_bytes_max: int = 64 * 1024 * 1024
-    """Maximum total size, in bytes, of the log entries that the leader has appended but not committed yet. Above this
-    limit, the leader refuses proposals, so that a slow quorum cannot exhaust its memory.
-    """
+    """Above this size of uncommitted entries, the leader refuses proposals, so that its memory stays bounded."""
     committed_bytes_max: int = 4 * 1024 * 1024
-    """Maximum payload of the committed entries in one `Ready`. If there are more committed entries, the next `Ready`
-    contains them.
-    """
+    """Maximum payload of the committed entries in one `Ready`. The next `Ready` has the rest."""
     unapplied_bytes_max: int = 64 * 1024 * 1024
-    """Maximum payload of the entries that the state machine has received but not applied. While this limit is reached,
-    no further committed entries are passed to the state machine.
-    """
+    """While the state machine has this much left to apply, it receives no further entries."""
 
     def __post_init__(self) -> None:
         if not 0 < self.node_id < 2**64:

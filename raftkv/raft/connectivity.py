@@ -1,11 +1,10 @@
 """Detects whether a network partition has cut this node off from the cluster.
 
-During an election, a node makes client requests wait instead of refusing them, because elections are short. If a node
-cannot reach a quorum, it refuses requests, because they would wait forever. The clients of a node that is cut off must
-use another node. A node counts as cut off if one of these conditions has lasted for half an election timeout:
+Client requests wait during an election, because elections are short. A node that is cut off refuses them instead, so
+that its clients use another node. It counts as cut off if one of these has lasted for half an election timeout:
 
-- The node has not received messages from a quorum of the voters, although a campaign sends requests to all voters.
-- The other nodes that this node can reach follow a leader that this node cannot reach.
+- It has not received messages from a quorum of the voters, although a campaign sends requests to all of them.
+- The nodes that it reaches follow a leader that it cannot reach.
 - The leader reports that it receives no messages from this node, because the connection works in one direction only.
 """
 
@@ -29,14 +28,9 @@ class Connectivity:
     )
 
     def __init__(self, timeout_ticks: int) -> None:
-        """After a start, this node waits longer than usual before it considers itself cut off, because the other nodes
-        might also be starting.
-        """
         self._ticks = 0
         self.leaderless_ticks = -4 * timeout_ticks
-        """Number of ticks since this node last had a leader or was the leader itself. The initial number of ticks is
-        negative, so that a node that has just started has time to find a leader before it considers itself cut off.
-        """
+        """Ticks since this node last had a leader. Negative at first, because the others might also be starting."""
         self._reporting_leader = NO_NODE
         self._reported_since_tick = 0
         self._leader_reports_silence = False
@@ -44,15 +38,12 @@ class Connectivity:
         self.is_cut_off = False
 
     def contacted(self, node: NodeId, *, has_other_leader: bool = False) -> None:
-        """Record a message from `node`. `has_other_leader` means that `node` follows a leader that this node does not
-        reach.
-        """
+        """Record a message from `node`, and whether it follows a leader that this node does not reach."""
         self._last_contacts[node] = (self._ticks, has_other_leader)
 
     def leader_reports(self, leader: NodeId, *, receiver_is_silent: bool, timeout_ticks: int) -> None:
-        """Record whether the leader receives this node's messages. If the leader reports that it receives no messages
-        from this node, the report is ignored for half an election timeout. A new leader might not have received any
-        message from this node yet.
+        """Record whether the leader receives this node's messages. A negative report counts only after half an election
+        timeout, because a new leader might not have received any yet.
         """
         if not receiver_is_silent or leader != self._reporting_leader:
             self._reporting_leader = leader if receiver_is_silent else NO_NODE
@@ -71,9 +62,7 @@ class Connectivity:
         ticks: int = 1,
         may_break_tie: bool = False,
     ) -> None:
-        """Count one more tick, and determine again whether this node is cut off from the cluster. `may_break_tie` means
-        that half of the voters can elect a leader, because the tie-breaker can decide the election in their favour.
-        """
+        """Decide again whether this node is cut off. With `may_break_tie`, half of the voters can elect a leader."""
         self._ticks += ticks
         self.leaderless_ticks = 0 if leader else self.leaderless_ticks + ticks
         if leader != self._reporting_leader:

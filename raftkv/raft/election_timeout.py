@@ -1,36 +1,27 @@
 """The election timeout, adapted to the delays that this node observes.
 
-A short timeout detects a failed leader quickly, but can mistake a busy host for a dead one. The election timeout is
-never shorter than the configured one. When a leader or a quorum responds again after a long silence, the election
-timeout grows to a multiple of that silence, up to a limit. The election timeout becomes shorter again when the node has
-observed no long delays for some time.
+A short timeout detects a failed leader quickly, but can mistake a busy host for a dead one. When a leader or a quorum
+responds again after a long silence, the timeout therefore grows to a multiple of that silence, up to a limit. After
+some time without long delays, it shrinks back to the configured one.
 
-The time without messages from other nodes is measured in ticks. A node that was stalled counts only a few of the ticks
-that it missed, so that it does not mistake its own stall for a failure of other nodes.
+Silences are measured in ticks. A stalled node counts only a few of the ticks that it missed, so that it does not
+mistake its own stall for a failure of others.
 """
 
 from __future__ import annotations
 
 GAPS_IN_TIMEOUT = 2
-"""The election timeout is at least this multiple of the longest recent silence. A silence is a period in which a node
-received no messages. Even a delay of more than two heartbeat intervals, which a busy host can cause, should not
-lengthen the election timeout.
+"""The timeout is at least this multiple of the longest recent silence. Even a delay of more than two heartbeat
+intervals, which a busy host can cause, should not lengthen it.
 """
 STRETCH_MAX = 2
-"""The election timeout can grow to this many times the configured one. The maximum of the election timeout keeps
-outages short, even on slow hosts.
-"""
+"""The timeout grows to at most this multiple of the configured one, so that outages stay short on slow hosts."""
 WINDOW_TIMEOUTS = 50
-"""The node measures how long other nodes are silent, in time windows of equal length. The length of a time window is
-this number of configured election timeouts. The longest silence in one window determines the minimum election timeout
-until the end of the next window.
-"""
+"""Length of a window, in configured timeouts. The longest silence in a window counts until the next one ends."""
 
 
 class ElectionTimeout:
-    """Invariant: the current election timeout is between the configured one and STRETCH_MAX times the configured
-    one.
-    """
+    """Invariant: the current timeout is between the configured one and STRETCH_MAX times that."""
 
     __slots__ = ("_age_ticks", "_longest_before", "_longest_now", "_timeout_ticks_min", "timeout_ticks")
 
@@ -49,8 +40,8 @@ class ElectionTimeout:
             self._stretch()
 
     def record_silence(self, gap_ticks: int) -> None:
-        """Record that another node responded again, after it had sent nothing for `gap_ticks`. Gaps longer than the
-        maximum election timeout are ignored, because they are caused by failures, and not by busy hosts.
+        """Record that a node responded after `gap_ticks` of silence. A gap above the maximum timeout is ignored,
+        because it comes from a failure and not from a busy host.
         """
         if self._longest_now < gap_ticks <= STRETCH_MAX * self._timeout_ticks_min:
             self._longest_now = gap_ticks

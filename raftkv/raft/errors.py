@@ -1,5 +1,6 @@
-"""Exceptions that the Raft core raises. The node must stop after LogLostError and LogConflictError. All other exceptions
-leave the Raft core unchanged. `raftkv.node` translates the exceptions of the Raft core into errors for clients.
+"""Exceptions of the Raft core, which `raftkv.node` translates into errors for clients.
+
+The node must stop after LogLostError and LogConflictError. All others leave the core unchanged.
 """
 
 from __future__ import annotations
@@ -12,9 +13,7 @@ class RaftError(Exception):
 
 
 class ProposalDropped(RaftError):
-    """The proposals were neither appended to the log nor forwarded to the leader. These commands were certainly not
-    executed, so the caller may propose them again later.
-    """
+    """The proposals were neither appended nor forwarded, so the caller may safely propose them again."""
 
 
 class NotLeader(RaftError):
@@ -30,9 +29,7 @@ class NotLeader(RaftError):
 
 
 class MembershipChangeRefused(RaftError):
-    """The membership change is invalid, or not possible now. The exception's message says whether the change is
-    invalid, or only impossible at the moment.
-    """
+    """The membership change is invalid, or not possible now. The message says which."""
 
 
 class LearnerNotReady(MembershipChangeRefused):
@@ -40,11 +37,9 @@ class LearnerNotReady(MembershipChangeRefused):
 
 
 class LogLostError(RaftError):
-    """The leader has proof that this node acknowledged entries that are missing from this node's log. The node's disk
-    lost acknowledged entries, or was replaced.
+    """The leader has proof that this node acknowledged entries that its log lacks: its disk lost them, or was replaced.
 
-    The node must stop. The node must neither vote nor acknowledge entries, because it has lost entries that it had
-    acknowledged.
+    The node must stop, and must neither vote nor acknowledge entries.
     """
 
 

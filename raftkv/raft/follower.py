@@ -1,6 +1,4 @@
-"""The follower role. A follower accepts entries from the leader, forwards requests to it, and starts an election when
-the leader sends nothing for too long.
-"""
+"""The follower role: accepts entries from the leader, forwards requests to it, and campaigns if it is silent."""
 
 from __future__ import annotations
 
@@ -29,16 +27,13 @@ from raftkv.raft.trace import LeaderResigned
 from raftkv.raft.types import NO_NODE, NodeId, Proposal
 
 HEARTBEAT_DELAY_TICKS: Final = 2
-"""A normal heartbeat arrives up to this number of ticks after the end of the heartbeat interval. A follower adds this
-number of ticks to its sleeping time, so that a normal heartbeat wakes the follower before the follower's own timer
-fires.
+"""A normal heartbeat is up to this many ticks late. A follower sleeps that much longer, so that the heartbeat wakes it
+before its own timer does.
 """
 
 
 class Follower:
-    """State of the follower role: the ReadIndex requests that were sent to the leader, and the tick at which each was
-    sent.
-    """
+    """State of the follower role: the ReadIndex requests that were sent to the leader, and when."""
 
     name = RoleName.FOLLOWER
     wants_flush = False
@@ -61,9 +56,7 @@ class Follower:
         return ToFollower(state.term) if state.leader != NO_NODE else None
 
     def spare_ticks(self, state: State) -> int:
-        """Number of ticks until the next heartbeat counts as late. The result is 1 if the follower has work to do at
-        the next tick.
-        """
+        """Ticks until the next heartbeat counts as late; 1 if the follower has work at the next tick."""
         if state.leader == NO_NODE or self._reads:
             return 1
         late_ticks = state.config.heartbeat_interval_ticks + HEARTBEAT_DELAY_TICKS
@@ -91,9 +84,7 @@ class Follower:
         return None
 
     def leave(self, state: State) -> None:
-        """Fail all linearizable reads that this node has sent to the previous leader, because that leader will not
-        answer them any more.
-        """
+        """Fail the reads that were sent to the previous leader, which will not answer them any more."""
         state.outbox.read_states += tuple(ReadState(context, None) for context in self._reads)
         self._reads.clear()
 
@@ -139,8 +130,8 @@ class Follower:
             state.acknowledge(message.sender, message.prev_index, match_index)
 
     def _refuse_append(self, state: State, message: AppendRequest) -> None:
-        """Reject an append request, because it does not match this node's log. The response names this node's last
-        entry whose term is not higher than the term in the request, because the two logs might match up to that entry.
+        """Reject an append request that does not match this log. The response names the last entry whose term is at
+        most that in the request, because the two logs might match up to there.
         """
         agree = state.log.last_index_of_term_at_most(message.prev_index, message.prev_term)
         agree = max(agree, state.log.commit_index)
@@ -197,9 +188,7 @@ class Follower:
         state.outbox.read_states += (ReadState(message.context, index),)
 
     def _expire_reads(self, state: State) -> None:
-        """Fail the linearizable reads that the leader has not confirmed within an election timeout, because the request
-        or the answer might be lost.
-        """
+        """Fail reads that are not confirmed within an election timeout, because a message might be lost."""
         deadline = self._ticks - state.timeout_ticks
         while self._reads:
             context, asked = next(iter(self._reads.items()))

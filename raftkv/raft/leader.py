@@ -1,8 +1,6 @@
-"""The leader role. The leader appends proposals to the log, commits entries, confirms reads, changes the membership and
-transfers leadership.
+"""The leader role: appends proposals, commits entries, confirms reads, changes the membership, transfers leadership.
 
-The module `replication` sends new log entries to the followers. The module `read_index` keeps track of linearizable
-reads that are not confirmed yet.
+`replication` sends new entries to the followers, and `read_index` keeps the reads that are not confirmed yet.
 """
 
 from __future__ import annotations
@@ -34,9 +32,7 @@ from raftkv.raft.trace import Loss, TransferBegun, TransferGivenUp
 from raftkv.raft.types import ENTRY_OVERHEAD_BYTES, NO_NODE, Entry, EntryKind, Membership, NodeId, Proposal
 
 READ_CONFIRM_TIMEOUT_TICKS: Final = 2
-"""If the followers that were chosen to confirm a read have not answered after this number of ticks, the leader asks all
-followers.
-"""
+"""Ticks to wait for the followers chosen to confirm a read before asking all of them."""
 
 
 STALL_TIMEOUTS: Final = 4
@@ -48,10 +44,9 @@ continue with the other half. A voter's disk can hang while its process still an
 class Leader:
     """State of the leader role.
 
-    Invariant: the first entry that a leader appends is a NOOP of its own term, because entries of earlier terms can
-    only be committed together with an entry of the current term (Raft paper §5.4.2, §8). If the tie-breaker decided the
-    election, the leader's first entry is not a NOOP, but a new membership. In this new membership, the other half of
-    the voters become learners. A NOOP then follows only to carry `RaftConfig.term_mark`.
+    Invariant: a leader first appends a NOOP, because entries of earlier terms can only be committed together with one
+    of the current term (Raft paper §5.4.2, §8). If the tie-breaker decided the election, the first entry is instead a
+    membership in which the other half are learners. A NOOP then follows only to carry `RaftConfig.term_mark`.
     """
 
     name = RoleName.LEADER
@@ -122,21 +117,17 @@ class Leader:
         return None if has_quorum(state.membership, running) else self._continue_with(state, running)
 
     def _continue_with(self, state: State, nodes: set[NodeId]) -> Transition | None:
-        """Start an election to continue with only half of the voters, if `nodes` contain this half and the tie-breaker
-        can decide in their favour.
+        """Start an election to continue with the half of the voters in `nodes`, if the tie-breaker can decide for it.
 
-        The vote request of a leader is marked as a leadership transfer, because the voters would otherwise refuse to
-        vote while their leader is alive. A leader that continues with half of the voters needs a new term, because the
-        other half might have entries of the current term.
+        This needs a new term, because the other half might have entries of the current one. The vote request is marked
+        as a leadership transfer, because voters otherwise refuse while their leader is alive.
         """
         if state.config.tie_break_wait_ticks or state.tie_break(state.term + 1, state.half_among(nodes)) is None:
             return None
         return ToCandidate(leadership_transfer=True, is_tied=True)
 
     def _continue_if_stalled(self, state: State, ticks: int) -> Transition | None:
-        """Start an election if half of the voters have stopped saving entries to disk, and let the tie-breaker decide
-        it.
-        """
+        """If half of the voters have stopped saving entries, start an election that the tie-breaker decides."""
         commit_index = state.log.commit_index
         if commit_index == state.log.last_index or commit_index != self._stalled_at_index:
             self._stalled_at_index, self._stalled_ticks = commit_index, 0
@@ -147,16 +138,12 @@ class Leader:
         return self._continue_with(state, {node for node in active if self._match_index(state, node) > commit_index})
 
     def seal_tie_breaker(self, state: State) -> None:
-        """Store the current term in the tie-breaker's record, after an entry of this term was committed. The leader
-        does not wait for the answer of the tie-breaker, but continues to work.
-        """
+        """Store the term in the tie-breaker's record after its first commit, without waiting for the answer."""
         if state.has_committed_in_term and state.tie_breaker is not None:
             state.outbox.tie_break = seal(state.tie_breaker, state.term)
 
     def spare_ticks(self, state: State) -> int:
-        """Ticks until the next heartbeat; 1 if the leader has to act at the next tick, for example during a leadership
-        transfer.
-        """
+        """Ticks until the next heartbeat; 1 if the leader has work at the next tick, as during a transfer."""
         interval_ticks = state.config.heartbeat_interval_ticks
         is_busy = self._reads.is_waiting or self.transfer_target or state.severity
         if is_busy or self._quorum_silent_ticks > interval_ticks:
@@ -164,9 +151,7 @@ class Leader:
         return interval_ticks - self._heartbeat_elapsed
 
     def ticks_missed(self, count: int) -> None:
-        """Reduce the time until the next heartbeat by the number of missed ticks, because the followers' election
-        timers kept running.
-        """
+        """Send the next heartbeat that much earlier, because the followers' election timers kept running."""
         self._heartbeat_elapsed += count
 
     def _note_quorum_silence(self, state: State, silent_ticks: int) -> None:
@@ -228,9 +213,8 @@ class Leader:
         self._append(state, proposals)
 
     def _on_propose(self, state: State, message: ProposeRequest) -> None:
-        """Append proposals that a member of the cluster has forwarded, and refuse those of removed nodes. After a node
-        has applied the log entry that removes it from the cluster, none of its proposals can be appended any more,
-        because the leader refuses the proposals of removed nodes.
+        """Append forwarded proposals, except those of removed nodes. A node that has applied its removal can therefore
+        be sure that none of its proposals is appended later.
         """
         try:
             if not state.membership.has(message.sender):
@@ -273,9 +257,7 @@ class Leader:
         return self._advance_commit(state) if message.match_index > state.log.commit_index else None
 
     def _advance_commit(self, state: State) -> Transition | None:
-        """Commit all entries that a quorum has on disk, if the last of these entries is of the current term (Raft paper
-        §5.4.2, figure 8).
-        """
+        """Commit the entries that a quorum has on disk, if the last is of this term (Raft paper §5.4.2, figure 8)."""
         log = state.log
         while True:
             index = quorum_index(state.membership, partial(self._match_index, state))
@@ -324,9 +306,7 @@ class Leader:
         return True
 
     def _step_down_if_removed(self, state: State) -> Transition | None:
-        """A leader that loses its vote through a membership change remains the leader until this change is committed
-        (dissertation §4.2.2).
-        """
+        """A leader that loses its vote steps down only when this change is committed (dissertation §4.2.2)."""
         if state.is_voter or state.memberships.current_index > state.log.commit_index:
             return None
         # The followers only learn that these entries are committed when the leader sends them the new commit index.
@@ -391,12 +371,10 @@ class Leader:
         self._try_timeout_now(state)
 
     def _transfer_if_unhealthy(self, state: State, ticks: int) -> Transition | None:
-        """If this leader is unhealthy, transfer leadership to a healthier follower. If the healthier follower does not
-        become the leader in time, the unhealthy leader resigns, so that any node can win the next election.
+        """If this leader is unhealthy, transfer leadership to a healthier follower, and resign if that fails.
 
-        The transfer begins two heartbeat intervals after a healthier follower was found, so that all followers can
-        report their health before the target is chosen. If all nodes are equally unhealthy, as with a shared slow disk,
-        the leader stays.
+        The transfer begins two heartbeat intervals after such a follower was found, so that all followers can report
+        their health first. If all nodes are equally unhealthy, as with a shared slow disk, the leader stays.
         """
         fitter = self.replication.best_successor(state, severity_below=state.severity) if state.severity else NO_NODE
         if not fitter:
@@ -411,9 +389,7 @@ class Leader:
         return None
 
     def _resign(self, state: State, cause: Loss) -> Transition:
-        """Step down and tell the followers, because they might still receive this leader's messages although it does
-        not receive theirs.
-        """
+        """Step down and tell the followers, which might receive this leader's messages although it misses theirs."""
         self.replication.send_resignations(state)
         return ToFollower(state.term, cause=cause)
 

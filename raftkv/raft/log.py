@@ -31,9 +31,8 @@ _term_of = attrgetter("term")
 class Log:
     """The log entries from `first_index` to `last_index`, without gaps, and with terms that never decrease.
 
-    The indexes, which the module's docstring explains, always satisfy two conditions: base <= applied <= delivered <=
-    commit <= last, and saved <= handed_out <= last. `saved` can be lower than `base`, the index of the last removed
-    entry, only while a snapshot replaces the log.
+    Invariants: base <= applied <= delivered <= commit <= last, and saved <= handed_out <= last. `saved` is lower than
+    `base` only while a snapshot replaces the log.
     """
 
     __slots__ = (
@@ -69,9 +68,7 @@ class Log:
         return self.base_index + 1
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of the log entry at `index`; None if the log no longer contains the entry, or does not
-        contain it yet.
-        """
+        """Return the term of the entry at `index`; None if it was compacted, or does not exist yet."""
         if index == self.last_index:
             return self.last_term
         if self.base_index < index < self.last_index:
@@ -87,9 +84,7 @@ class Log:
         return self._bytes_up_to[last - self.base_index] - self._bytes_up_to[after - self.base_index]
 
     def slice(self, first: int, last: int, bytes_max: int) -> tuple[Entry, ...]:
-        """Return the entries from `first` to `last`. The total size of the returned entries is limited to `bytes_max`,
-        but at least one entry is returned.
-        """
+        """Return the entries from `first` to `last` that fit into `bytes_max`, but at least one."""
         assert first > self.base_index, f"slice from {first}, but the log begins at {self.first_index}"
         assert last <= self.last_index, f"slice to {last}, but the log ends at {self.last_index}"
         low, high = first - self.base_index - 1, last - self.base_index
@@ -100,17 +95,13 @@ class Log:
         return tuple(self._entries[low:high])
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a log that ends with the given index and term is at least as up-to-date as this log (Raft paper
-        §5.4.1).
-        """
+        """Whether a log that ends with this index and term is at least as up-to-date (Raft paper §5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def last_index_of_term_at_most(self, index: int, term: int) -> int:
-        """Return the last index, up to `index`, of an entry whose term is at most `term`. If the log contains no entry
-        with such a term, the result is lower than the index of the log's first entry.
+        """Return the last index, up to `index`, whose term is at most `term`; below `first_index` if there is none.
 
-        After a conflict between two logs, this search skips several conflicting entries at once, instead of one entry
-        per message.
+        After a conflict between two logs, this skips many entries at once, instead of one per message.
         """
         index = min(index, self.last_index)
         if index <= self.base_index or (not self._entries):
@@ -121,13 +112,10 @@ class Log:
         return self.base_index if self.base_term <= term else self.base_index - 1
 
     def first_new(self, entries: Sequence[Entry]) -> int:
-        """Return the position of the first given entry that is missing in this log. An entry also counts as missing if
-        this log contains an entry of another term at the same index. If this log already contains all of the given
-        entries, the result is `len(entries)`.
+        """Return the position of the first entry that this log lacks, or has with another term; else `len(entries)`.
 
-        If the log already contains entries with these indexes, they are removed only if they conflict with the leader's
-        log (Raft paper §5.3). An append request that was delayed in the network must not remove newer entries that
-        already match the leader's log.
+        Existing entries are removed only if they conflict with the leader's (Raft paper §5.3). A delayed append request
+        must not remove newer entries that already match.
         """
         if entries and entries[0].index > self.last_index:
             return 0
@@ -163,9 +151,7 @@ class Log:
         self.saved_index = min(self.saved_index, self.last_index)
 
     def reset(self, index: int, term: int) -> None:
-        """Replace the whole log by a snapshot that ends at `index`. `saved_index` is 0 until storage has confirmed the
-        write that contains the snapshot.
-        """
+        """Replace the log by a snapshot that ends at `index`. `saved_index` is 0 until storage has confirmed this."""
         assert index > self.commit_index, f"snapshot at {index} is not ahead of commit {self.commit_index}"
         self._entries.clear()
         self._bytes_up_to = [0]
@@ -189,9 +175,7 @@ class Log:
         self.base_index, self.base_term = index, term
 
     def commit_to(self, index: int) -> bool:
-        """Raise the commit index. Returns False if the commit index does not change, because it is already at least
-        `index`. The commit index can already be higher if a message was delayed.
-        """
+        """Raise the commit index. Returns False if it is already at least `index`, as after a delayed message."""
         assert index <= self.last_index, f"commit {index} beyond last {self.last_index}"
         if index <= self.commit_index:
             return False
@@ -207,9 +191,7 @@ class Log:
         self.applied_index = max(self.applied_index, index)
 
     def start_at(self, *, commit_index: int, applied_index: int) -> None:
-        """After a restart, set the commit index and the index of the last applied entry. If an entry was already
-        applied before the restart, it is not passed to the state machine again.
-        """
+        """Set the commit index and the applied index after a restart, so that no entry is applied again."""
         assert applied_index <= self.last_index, f"applied {applied_index} beyond last {self.last_index}"
         assert applied_index >= self.base_index, f"applied {applied_index} before base {self.base_index}"
         self.commit_index = max(applied_index, min(commit_index, self.last_index))
@@ -224,18 +206,14 @@ class Log:
         return entries
 
     def has_committed(self, unapplied_bytes_max: int) -> bool:
-        """Whether committed entries can be passed to the state machine now. No entries are passed while the state
-        machine still has to apply too many earlier ones.
-        """
+        """Whether there are committed entries for the state machine, and it has room for them."""
         return (
             self.delivered_index < self.commit_index
             and self.bytes_between(self.applied_index, self.delivered_index) < unapplied_bytes_max
         )
 
     def take_committed(self, bytes_max: int, unapplied_bytes_max: int) -> tuple[Entry, ...]:
-        """Return committed entries that the state machine has not received yet. Each committed entry is returned only
-        once.
-        """
+        """Return the committed entries that the state machine has not received yet, each only once."""
         if not self.has_committed(unapplied_bytes_max):
             return ()
         entries = self.slice(self.delivered_index + 1, self.commit_index, bytes_max)
@@ -253,9 +231,7 @@ class Log:
         return self.bytes_between(self.commit_index, self.last_index)
 
     def check(self) -> None:
-        """Check the invariants of the log, including all entries. Only tests, the simulator and the start of a node use
-        this check, because it reads the whole log.
-        """
+        """Check the invariants. This reads all entries, so only tests and the start of a node call it."""
         previous_index, previous_term = self.base_index, self.base_term
         for entry in self._entries:
             assert entry.index == previous_index + 1, f"{entry} follows index {previous_index}"

@@ -1,11 +1,11 @@
 """Computes which configuration follows from a membership change, and records which one is in effect.
 
-A new membership, called a configuration, takes effect when its log entry is appended (dissertation §4.1). If the entry
-with a new configuration is truncated, the previous configuration takes effect again. `MembershipHistory` therefore
-keeps the memberships of all MEMBERSHIP entries that are still in the log. If the number of voters is odd, a single
-voter can be added or removed in one step, because any majority before the change overlaps any majority after it (§4.1).
-A change of more than one voter goes through a joint configuration (§4.3). If the number of voters is even, a change of
-a single voter also needs a joint configuration, because of the tie-breaker; see `tie_breaker`.
+A new membership, called a configuration, takes effect when its entry is appended (dissertation §4.1). If the entry is
+truncated, the previous one takes effect again, so `MembershipHistory` keeps all that are still in the log.
+
+With an odd number of voters, one voter can be added or removed in one step, because any majority before the change
+overlaps any majority after it (§4.1). Every other change goes through a joint configuration (§4.3). With an even
+number, the tie-breaker makes this necessary even for one voter; see `tie_breaker`.
 """
 
 from __future__ import annotations
@@ -19,21 +19,17 @@ from raftkv.raft.types import Entry, Membership, NodeId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MembershipChange:
-    """The voters and learners that the cluster should have after a membership change. The core decides whether the
-    change needs a joint configuration.
-    """
+    """The voters and learners after a change. The core decides whether it needs a joint configuration."""
 
     voters: frozenset[NodeId]
     learners: frozenset[NodeId] = frozenset()
 
 
 def next_membership(current: Membership, change: MembershipChange) -> Membership:
-    """Return the next configuration that must be appended to the log, so that the cluster reaches the requested
-    membership. No joint configuration is needed if the set of voters stays the same, or if the number of voters is odd
-    and only one voter is added or removed. All other changes of the voters need a joint configuration.
+    """Return the configuration to append on the way to the requested membership, which is a joint one if necessary.
 
     Raises:
-        MembershipChangeRefused: another membership change is in progress, or the requested one is invalid.
+        MembershipChangeRefused: another change is in progress, or the requested one is invalid.
     """
     if current.is_joint:
         raise MembershipChangeRefused("the previous change is still in its joint phase")
@@ -61,9 +57,7 @@ def leave_joint(current: Membership) -> Membership:
 
 
 class MembershipHistory:
-    """The configuration at the start of the log, followed by the configurations of all MEMBERSHIP entries in the log.
-    The last configuration in this list is always the one in effect.
-    """
+    """The configuration at the start of the log, and those of its MEMBERSHIP entries. The last is in effect."""
 
     __slots__ = ("_steps", "current")
 
@@ -95,9 +89,7 @@ class MembershipHistory:
         return False
 
     def append(self, entries: Iterable[Entry]) -> bool:
-        """Record the configurations of all MEMBERSHIP entries among these new log entries. Returns True if at least one
-        of these entries is a MEMBERSHIP entry.
-        """
+        """Record the MEMBERSHIP entries among these new entries. Returns whether there is one."""
         changed = False
         for entry in entries:
             if entry.membership is not None:
@@ -116,8 +108,6 @@ class MembershipHistory:
         self.current = self._steps[-1][1]
 
     def compact(self, index: int) -> None:
-        """When the log is compacted up to `index`, remove all older configurations, and keep the one that was in effect
-        at `index`.
-        """
+        """Drop the configurations before the one that was in effect at `index`."""
         base = self.at(index)
         self._steps = [(index, base)] + [step for step in self._steps if step[0] > index]

@@ -13,9 +13,7 @@ from raftkv.raft.types import Entry, NodeId, Proposal, SnapshotMeta
 
 @immutable
 class PreVoteRequest:
-    """Asks whether the receiver would vote for the sender in `term`. A pre-vote request changes neither the receiver's
-    term nor its vote (dissertation §9.6).
-    """
+    """Asks whether the receiver would vote for the sender in `term`. Changes no term or vote (dissertation §9.6)."""
 
     sender: NodeId
     receiver: NodeId
@@ -26,8 +24,7 @@ class PreVoteRequest:
 
 @immutable
 class PreVoteResponse:
-    """If the pre-vote is granted, `term` is the requested term. If the pre-vote is refused, `term` is the voter's own
-    term.
+    """`term` is the requested term if the pre-vote is granted, and otherwise the voter's own.
 
     `has_leader` means that the voter refused because it receives heartbeats from a leader.
     """
@@ -63,13 +60,12 @@ class VoteResponse:
 
 @immutable
 class AppendRequest:
-    """The AppendEntries message of the Raft paper (figure 2). If the request contains no entries, it only asks whether
-    the logs match up to `prev_index`.
+    """The AppendEntries message of the Raft paper (figure 2). Without entries, it only asks whether the logs match up
+    to `prev_index`.
 
     Attributes:
-        is_notice: whether the message only carries a new commit index. The follower does not respond to a message that
-            only carries a new commit index, unless its log does not match. On an idle cluster, the responses would
-            otherwise cause a quarter of the traffic.
+        is_notice: whether it only carries a new commit index. The follower then responds only if its log does not
+            match. On an idle cluster, the responses would otherwise cause a quarter of the traffic.
     """
 
     sender: NodeId
@@ -149,9 +145,7 @@ class TimeoutNow:
 
 @immutable
 class Resigned:
-    """The sender was the leader of this term and has stepped down. The followers can start an election without waiting
-    for a timeout.
-    """
+    """The leader of this term has stepped down, so the followers need not wait for an election timeout."""
 
     sender: NodeId
     receiver: NodeId
@@ -170,9 +164,7 @@ class TransferLeadership:
 
 @immutable
 class ProposeRequest:
-    """Proposals that a follower forwards to the leader. If forwarded proposals are lost, they can safely be proposed
-    again, because the state machine ignores duplicates.
-    """
+    """Proposals that a follower forwards. They can safely be repeated, because the state machine ignores duplicates."""
 
     sender: NodeId
     receiver: NodeId
@@ -182,9 +174,7 @@ class ProposeRequest:
 
 @immutable
 class ProposeRejected:
-    """The refusal of a ProposeRequest. The receiver appended none of the proposals, for example because it is not the
-    leader.
-    """
+    """The receiver of a ProposeRequest appended none of its proposals, for example because it is not the leader."""
 
     sender: NodeId
     receiver: NodeId

@@ -21,9 +21,7 @@ class ProgressState(Enum):
 
 
 class InFlight:
-    """The append requests to one follower that were not answered yet, in the order in which they were sent. For each
-    request, this class stores the size in bytes and the index of the last entry.
-    """
+    """The size and the last index of each unanswered append request to one follower, oldest first."""
 
     __slots__ = ("_bytes", "_bytes_max", "_count_max", "_sent")
 
@@ -45,9 +43,7 @@ class InFlight:
         self._bytes += size_bytes
 
     def free_to(self, index: int) -> None:
-        """Remove all append requests whose last entry has an index up to `index`, because the follower has answered
-        them.
-        """
+        """Remove the requests that end at `index` or before, because the follower has answered them."""
         while self._sent and self._sent[0][0] <= index:
             self._bytes -= self._sent.popleft()[1]
 
@@ -66,9 +62,7 @@ class Progress:
     next_index: int
     in_flight: InFlight
     last_contact_tick: int
-    """The leader's tick count at the time of the follower's last response. CheckQuorum uses this time to detect
-    followers that no longer respond.
-    """
+    """The leader's tick at the follower's last response, for CheckQuorum."""
     has_answered: bool = False
     """Whether the follower has responded in this term."""
     severity: int | None = None
@@ -79,22 +73,16 @@ class Progress:
     commit_sent: int = 0
     """The highest commit index sent to the follower."""
     match_advanced_tick: int = 0
-    """Tick at which `match_index` last advanced, or at which the leader last sent an empty append request to find out
-    the match index.
-    """
+    """Tick at which `match_index` last advanced, or an empty append request last asked for it."""
     acked_round: int = 0
     """The latest heartbeat round that the follower acknowledged."""
     removed_at_index: int = 0
-    """Index of the log entry that removes this member from the cluster; 0 if the member was not removed. The leader
-    continues to send to a removed member until the member has this entry and knows that it is committed.
-    """
+    """Index of the entry that removes this member, or 0. The leader sends to it until `has_learned_removal`."""
     removed_tick: int = 0
 
     @property
     def has_learned_removal(self) -> bool:
-        """Whether the removed follower knows of its removal: it has received the entry that removes it, and knows that
-        this entry is committed.
-        """
+        """Whether the follower has the entry that removes it, and has received its commit."""
         return 0 < self.removed_at_index <= min(self.match_index, self.commit_sent)
 
     @property
@@ -108,9 +96,7 @@ class Progress:
                 return True
 
     def needs_append(self, last_index: int, commit_index: int) -> bool:
-        """Whether the follower might lack some entries or the current commit index, so that the leader must send it a
-        message. `last_index` and `commit_index` describe the leader's log.
-        """
+        """Whether the follower might lack entries up to the leader's `last_index`, or its `commit_index`."""
         return (
             self.next_index <= last_index
             or self.commit_sent < commit_index
@@ -131,9 +117,7 @@ class Progress:
         self.in_flight.clear()
 
     def sent(self, last_index: int, size_bytes: int) -> None:
-        """Record that an append request was sent to this follower, and that its last entry has the index
-        `last_index`.
-        """
+        """Record an append request that ends at `last_index`."""
         if self.state is ProgressState.PROBE:
             self.probe_sent = True
         elif last_index >= self.next_index:
@@ -141,9 +125,7 @@ class Progress:
             self.next_index = last_index + 1
 
     def accepted(self, match_index: int, log_first_index: int) -> bool:
-        """Record that the follower has all entries up to `match_index`. Returns False if the follower had already
-        acknowledged all these entries in an earlier response.
-        """
+        """Record that the follower has all entries up to `match_index`. Returns False if that was known."""
         self.in_flight.free_to(match_index)
         advanced = match_index > self.match_index
         if advanced:
@@ -163,9 +145,8 @@ class Progress:
         self.in_flight.clear()
 
     def refused(self, prev_index: int, agree_index: int) -> bool:
-        """Record that the follower refused an append request whose entries begin after `prev_index`. `agree_index` is
-        the last index up to which the follower's log might match the leader's log. Returns False if the follower
-        refused an outdated append request, because such a refusal is ignored.
+        """Record the refusal of the entries after `prev_index`. The logs might match up to `agree_index`. Returns False
+        if the refusal is outdated, and therefore ignored.
         """
         if self.state is ProgressState.SNAPSHOT or prev_index <= self.match_index:
             return False

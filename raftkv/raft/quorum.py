@@ -26,8 +26,7 @@ def majority(count: int) -> int:
 
 
 def quorum_index(membership: Membership, reached: Callable[[NodeId], int]) -> int:
-    """Return the highest value that a quorum has reached, for example the highest log index that a quorum has on disk.
-    `reached` is a function that returns how far one node has got: for example, the index of the last entry on its disk.
+    """Return the highest value that a quorum has `reached`, for example the last log index that it has on disk.
 
     Source: Raft paper §5.3: an entry is committed when a majority of the voters has it.
     """
@@ -44,9 +43,7 @@ def _majority_index(voters: frozenset[NodeId], reached: Callable[[NodeId], int])
 
 
 def has_quorum(membership: Membership, nodes: Collection[NodeId]) -> bool:
-    """Whether `nodes` contain a majority of the voters and, in a joint configuration, also a majority of the old
-    voters.
-    """
+    """Whether `nodes` contain a majority of the voters and, in a joint configuration, of the old voters."""
     assert membership.voters, "a membership without voters has no quorum"
     if sum(voter in nodes for voter in membership.voters) < majority(len(membership.voters)):
         return False
@@ -55,16 +52,12 @@ def has_quorum(membership: Membership, nodes: Collection[NodeId]) -> bool:
 
 
 def is_half(membership: Membership, nodes: Collection[NodeId]) -> bool:
-    """Whether `nodes` contain exactly half of the voters. While a joint configuration is in effect, the result is
-    always False.
-    """
+    """Whether `nodes` contain exactly half of the voters; always False in a joint configuration."""
     return not membership.is_joint and 2 * sum(node in nodes for node in membership.voters) == len(membership.voters)
 
 
 def vote_result(membership: Membership, votes: Mapping[NodeId, bool]) -> VoteResult:
-    """Return the result of an election, based on the votes received so far. Votes of nodes that are not voters are
-    ignored.
-    """
+    """Return the result of an election from the votes so far. Only the votes of voters count."""
     granted = {node for node, is_granted in votes.items() if is_granted}
     if has_quorum(membership, granted):
         return VoteResult.WON

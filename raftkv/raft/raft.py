@@ -1,8 +1,6 @@
-"""The public interface of the Raft core. Methods accept inputs, `ready()` returns the outputs, and properties show the
-current state.
+"""The public interface of the Raft core: methods accept inputs, and `ready()` returns the outputs.
 
-`raftkv.raft.ready` describes the contract. There are no locks, because a single task makes all calls to a `Raft`
-object.
+`raftkv.raft.ready` describes the contract. There are no locks, because a single task makes all calls.
 """
 
 from __future__ import annotations
@@ -90,9 +88,7 @@ class Raft:
     # Inputs
 
     def tick(self, ticks: int = 1) -> None:
-        """Advance the time. If several ticks pass at once, timeouts are checked only after the last of them. Up to
-        `spare_ticks` ticks can be passed in one call, because no timeout ends before the last of these ticks.
-        """
+        """Advance the time. One call may pass up to `spare_ticks` ticks, because no timeout ends before the last."""
         state, was_cut_off = self._state, self.is_cut_off
         state.tick(ticks)
         if state.connectivity.is_cut_off != was_cut_off:
@@ -100,9 +96,7 @@ class Raft:
         self._roles.change_role(self._roles.role.tick(state, ticks))
 
     def ticks_missed(self, count: int) -> None:
-        """Tell the Raft core that this node was stalled, so that `count` ticks were not reported in time. The missed
-        ticks reduce the time until the next heartbeat, but they do not count towards timeouts.
-        """
+        """Report ticks that this node missed in a stall. They advance the next heartbeat, but no timeout."""
         if isinstance(self._roles.role, Leader):
             self._roles.role.ticks_missed(count)
 
@@ -119,12 +113,11 @@ class Raft:
         self._roles.step(message)
 
     def propose(self, proposals: Sequence[Proposal]) -> None:
-        """Append the proposals to the log. If one of the proposals cannot be appended, none of them is appended. A
-        follower forwards the proposals to its leader.
+        """Append all proposals to the log, or none. A follower forwards them to its leader.
 
-        Proposals can be lost on the way to the leader, and appended proposals can be truncated after a change of the
-        leader. The caller must therefore look for its proposals in `Ready.committed`, and propose the missing ones
-        again. `Ready.proposals_rejected` reports that a leader refused forwarded proposals.
+        Proposals can be lost on the way, or truncated after a change of the leader. The caller must therefore look for
+        them in `Ready.committed`, and propose the missing ones again. `Ready.proposals_rejected` reports a refusal by
+        the leader.
 
         Raises:
             ProposalDropped: no leader is known, a leadership transfer is in progress, or too much data is uncommitted.
@@ -159,16 +152,14 @@ class Raft:
     def read_index(self, context: int) -> None:
         """Request a log index at which a local read is linearizable.
 
-        Unlike a write, a linearizable read appends no entry to the log. When a quorum has acknowledged a heartbeat that
-        was sent after this call, the index appears in `Ready.read_states` with the same `context`. The index in the
-        answer is None if there is no leader, if leadership was lost, or if the leader did not answer within an election
-        timeout. If the index in the answer is None, the caller must call `read_index` again. A new leader confirms
-        linearizable reads only after it has committed an entry of its own term.
+        Nothing is appended to the log. The index appears in `Ready.read_states` with the same `context` after a quorum
+        has acknowledged a heartbeat sent after this call. A new leader first commits an entry of its own term. The
+        index is None if there is no leader, leadership was lost, or the leader did not answer within an election
+        timeout. The caller must then ask again.
 
         Args:
-            context: an unsigned 64-bit number that identifies the read. A node must never use a number twice, not even
-                after a restart, because a late answer to the previous process must not match a new read. The high bits
-                of the number should therefore contain a counter that grows each time the node starts.
+            context: an unsigned 64-bit number that identifies the read. It must never repeat, not even after a restart,
+                because a late answer must not match a new read. Its high bits should therefore count the node's starts.
 
         Source: Raft dissertation §6.4.
         """
@@ -196,16 +187,13 @@ class Raft:
         self._state.required_log = (term, index)
 
     def leader_gone(self) -> None:
-        """Report evidence that the leader's process is dead, such as a refused connection. After a report that the
-        leader has stopped, the node may vote for another leader at once.
-        """
+        """Report evidence that the leader's process is dead, so that this node may vote for another one at once."""
         if self._state.leader != self._state.node_id:
             self._state.leader_gone = True
 
     def peer_stopped(self, node: NodeId) -> None:
-        """Report that the process of another node has probably ended, for example because its port refuses connections.
-        If exactly half of the voters are still running, the Raft core immediately asks the tie-breaker to let them
-        continue.
+        """Report that a peer's process has probably ended, for example because its port refuses connections. If exactly
+        half of the voters remain, the tie-breaker is asked at once.
         """
         self._state.stopped.add(node)
         if isinstance(self._roles.role, Leader):
@@ -216,8 +204,7 @@ class Raft:
         self._state.stopped.discard(node)
 
     def tie_breaker_read(self, record: TieBreakerRecord | None) -> None:
-        """Pass the current content of the tie-breaker's record to the Raft core. `record` is None if the record of the
-        tie-breaker cannot be read, or if the cluster has no tie-breaker.
+        """Pass the content of the tie-breaker's record; None if it cannot be read, or there is none.
 
         Call this method after each request in `Ready.tie_break`, and also at regular intervals.
         """
@@ -233,25 +220,20 @@ class Raft:
 
     @property
     def spare_ticks(self) -> int:
-        """Number of ticks for which the Raft core has nothing to do unless a message arrives; at least 1. The caller
-        may sleep for this number of ticks.
-        """
+        """Ticks for which the caller may sleep unless a message arrives; at least 1."""
         return max(1, self._roles.role.spare_ticks(self._state))
 
     def set_severity(self, severity: int) -> None:
         """Report how unhealthy this node is, on a scale that all nodes share; 0 means healthy.
 
-        An unhealthy leader transfers leadership to a healthier follower. If the transfer fails, the leader resigns. If
-        all nodes are equally unhealthy, the leader keeps its leadership. An unhealthy follower campaigns later than the
-        others.
+        An unhealthy leader transfers leadership to a healthier follower, and resigns if that fails. If all nodes are
+        equally unhealthy, it stays. An unhealthy follower campaigns later than the others.
         """
         assert severity >= 0, f"severity {severity}"
         self._state.severity = severity
 
     def saved(self, mark: SavedMark) -> None:
-        """Report that a write to storage has completed and is durable. Before this call, all earlier writes to storage
-        must be durable, and their `messages_after_save` must have been sent.
-        """
+        """Report that a save is durable. So must all earlier ones be, with their `messages_after_save` sent."""
         state = self._state
         state.log.saved_to(state.saves.completed(mark))
         role = self._roles.role
@@ -263,9 +245,7 @@ class Raft:
         self._state.log.applied_to(index)
 
     def compact(self, index: int) -> None:
-        """Drop entries up to `index` from memory, except those that are not on disk yet. Only entries that the state
-        machine has already applied may be removed.
-        """
+        """Drop applied entries up to `index` from memory, except those that are not on disk yet."""
         self._state.log.compact(index)
         self._state.memberships.compact(self._state.log.base_index)
 
@@ -275,16 +255,12 @@ class Raft:
             self._roles.role.replication.snapshot_sent(node, index)
 
     def snapshot_failed(self, node: NodeId) -> None:
-        """Report that the follower did not receive the snapshot. When this follower answers a heartbeat the next time,
-        the Raft core requests the snapshot again.
-        """
+        """Report a failed transfer. The snapshot is requested again when the follower next answers a heartbeat."""
         if isinstance(self._roles.role, Leader):
             self._roles.role.replication.snapshot_failed(node)
 
     def peer_unreachable(self, node: NodeId) -> None:
-        """Report that the connection to a peer is broken, or that messages to the peer were dropped. Until the peer
-        responds again, the leader sends it only one append request at a time.
-        """
+        """Report that messages to a peer were lost. Until it responds, it gets one append request at a time."""
         if isinstance(self._roles.role, Leader):
             self._roles.role.replication.unreachable(node)
 
@@ -302,9 +278,7 @@ class Raft:
         )
 
     def ready(self) -> Ready:
-        """Return all pending outputs. The caller must carry out all returned outputs, because the Raft core does not
-        return them again.
-        """
+        """Return all pending outputs. The caller must carry them out, because they are not returned again."""
         state, log = self._state, self._state.log
         if isinstance(self._roles.role, Leader):
             self._roles.role.flush(state)
@@ -383,16 +357,12 @@ class Raft:
 
     @property
     def severity(self) -> int:
-        """This node's health, as last reported with `set_severity`; 0 means healthy, and higher numbers mean a less
-        healthy node.
-        """
+        """The last value of `set_severity`."""
         return self._state.severity
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether this node is cut off: it cannot reach a quorum, or the leader does not receive its messages. The
-        other nodes can possibly continue without this node.
-        """
+        """Whether this node cannot reach a quorum, or the leader does not receive its messages."""
         return self._state.connectivity.is_cut_off
 
     @property
@@ -402,9 +372,7 @@ class Raft:
 
     @property
     def tie_breaker(self) -> TieBreakerRecord | None:
-        """The last known content of the tie-breaker's record; None if the record cannot be reached, or if the cluster
-        has no tie-breaker.
-        """
+        """The last known content of the tie-breaker's record; None if it cannot be read, or there is none."""
         return self._state.tie_breaker
 
     @property

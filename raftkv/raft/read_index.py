@@ -1,13 +1,11 @@
 """Linearizable reads that append nothing to the log (ReadIndex, dissertation §6.4).
 
-When a read arrives, the leader records the current commit index. The read may use the state at this commit index if the
-node was still the leader after the read arrived. If a quorum answers a heartbeat, the sender was still the leader when
-it sent the heartbeat. Heartbeat rounds are numbered within a term, and followers return the number in their responses.
-A read waits for the first heartbeat round that starts after the read arrived. All reads that arrive between two calls
-of `Raft.ready()` share one heartbeat round.
+When a read arrives, the leader records its commit index. The read may use the state at this index if the node was still
+the leader afterwards, which a quorum proves by answering a later heartbeat. Heartbeat rounds are therefore numbered
+within a term, and followers return the number. All reads between two calls of `Raft.ready()` share the next round.
 
 A new leader might not know yet that some entries are committed, although the previous leader has already applied them.
-Reads therefore wait until the new leader has committed an entry of its own term.
+Reads therefore wait until it has committed an entry of its own term.
 """
 
 from __future__ import annotations
@@ -20,17 +18,14 @@ from raftkv.raft.types import NodeId
 
 @immutable
 class PendingRead:
-    """A linearizable read that the node `origin` has requested. If the leader itself has requested the read, `origin`
-    is the ID of the leader.
-    """
+    """A read that the node `origin` has requested, which can be the leader itself."""
 
     origin: NodeId
     context: int
 
 
 class ReadIndexQueue:
-    """Linearizable reads that are not confirmed yet. Before a read is confirmed, the leader must have committed an
-    entry of its own term, and a quorum must have answered a heartbeat that began after the read.
+    """Reads that are not confirmed yet.
 
     Invariant: the heartbeat rounds and log indexes in `_waiting` are in ascending order.
     """
@@ -63,25 +58,19 @@ class ReadIndexQueue:
         self.unsent.append((read, commit_index))
 
     def release_held(self, commit_index: int) -> None:
-        """When the leader has committed the first entry of its term, include the delayed reads in the next heartbeat
-        round.
-        """
+        """Include the delayed reads in the next round, after the first commit of the term."""
         self.unsent.extend((read, commit_index) for read in self._held)
         self._held.clear()
 
     def start_round(self) -> int:
-        """Begin a new heartbeat round, which confirms all linearizable reads that have arrived so far. Returns the
-        number that identifies the new heartbeat round.
-        """
+        """Begin a heartbeat round for all reads so far, and return its number."""
         self.round += 1
         self._waiting.extend((self.round, read, index) for read, index in self.unsent)
         self.unsent.clear()
         return self.round
 
     def confirm(self, confirmed_round: int) -> list[tuple[PendingRead, int]]:
-        """Return all reads whose heartbeat round was acknowledged by a quorum. Each read is returned together with its
-        log index.
-        """
+        """Return the reads whose round a quorum has acknowledged, each with its log index."""
         done = []
         while self._waiting and self._waiting[0][0] <= confirmed_round:
             _, read, index = self._waiting.popleft()

@@ -1,28 +1,19 @@
-"""Defines `Ready`, which contains everything that the Raft core wants its caller to do. `Raft.ready()` returns the
-outputs, and the caller must carry them out.
-
-The caller has these duties:
+"""`Ready` contains everything that the Raft core wants its caller to do.
 
 1. Send `messages` to the other nodes at once.
-2. Write `save` to stable storage. Saves must be written in order, but the next save may start before the previous one
-   is durable. When a save is durable, send the `messages_after_save` of the same `Ready`, then call `Raft.saved(mark)`.
-   The `messages_after_save` tell other nodes that votes or log entries are on this node's disk, so these messages must
-   wait until the save is durable. A `Ready` with `messages_after_save` always has a `save`. If there is nothing to
-   write, `save` is empty. With an empty `save`, the `messages_after_save` only have to wait until all earlier saves are
-   durable.
+2. Write `save` to stable storage. Saves must be written in order, but one may start before the previous one is durable.
+   When it is durable, send `messages_after_save`, which promise that votes or entries are on this node's disk, and
+   then call `Raft.saved(mark)`. Such messages always come with a `save`. An empty one only waits for earlier saves.
 3. Pass the entries in `committed` to the state machine, in order, then call `Raft.applied(index)`. An entry can be
    committed before it is on this node's disk.
-4. If `install` is set, replace the state machine's state by the snapshot with this metadata. The file with the
-   snapshot's data is already on this node. The metadata of the same snapshot is in `save.reset_to`, which tells storage
-   to remove all old entries from the log on disk.
-5. Answer each read in `read_states` after the state machine has applied the entry at the read's index.
-6. Send a snapshot to each follower in `snapshots_wanted`, with an `InstallSnapshot` message that describes it. After
-   the transfer, call `Raft.snapshot_sent(node, index)` or `Raft.snapshot_failed(node)`.
-7. Send the request in `tie_break` to the storage that contains the tie-breaker's record. If an earlier request to the
-   tie-breaker still waits to be sent, the new request replaces it. When the request to the tie-breaker has ended, call
-   `Raft.tie_breaker_read` with the current content of the tie-breaker's record, or with None if this content is
-   unknown.
-8. Record or ignore the events in `trace`, which explain the decisions of the Raft core.
+4. If `install` is set, replace the state by the snapshot with this metadata, whose file is already on this node.
+   `save.reset_to` has the same metadata, and tells storage to remove all old entries.
+5. Answer each read in `read_states` after the entry at its index is applied.
+6. Send a snapshot to each follower in `snapshots_wanted`, with an `InstallSnapshot` message that describes it. Then
+   call `Raft.snapshot_sent(node, index)` or `Raft.snapshot_failed(node)`.
+7. Send `tie_break` to the tie-breaker, in place of an earlier request that still waits. Then call
+   `Raft.tie_breaker_read` with the record's content, or with None if it is unknown.
+8. Record or ignore the events in `trace`, which explain the core's decisions.
 """
 
 from __future__ import annotations
@@ -46,9 +37,7 @@ class RoleName(Enum):
 
 @immutable
 class ReadState:
-    """The answer to `Raft.read_index(context)`. If `index` is None, no quorum has confirmed the read, and the caller
-    must request the read again.
-    """
+    """The answer to `Raft.read_index(context)`. Without an `index`, the caller must request the read again."""
 
     context: int
     index: int | None
@@ -71,9 +60,7 @@ class Save:
 
 @dataclass(frozen=True, slots=True)
 class SoftState:
-    """The current leader and this node's role, which are not persistent. A `Ready` contains a `SoftState` only if one
-    of its values has changed.
-    """
+    """The leader and this node's role, which are not persistent. A `Ready` has them only after a change."""
 
     leader: NodeId
     role: RoleName
@@ -95,8 +82,6 @@ class Ready:
     snapshots_wanted: tuple[NodeId, ...] = ()
     soft_state: SoftState | None = None
     proposals_rejected: bool = False
-    """A leader refused proposals that this node forwarded. After a delay, the caller should repeat all proposals that
-    have no result yet.
-    """
+    """A leader refused forwarded proposals. After a delay, the caller should repeat all without a result."""
     tie_break: TieBreak | None = None
     trace: tuple[TraceEvent, ...] = ()

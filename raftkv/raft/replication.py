@@ -1,8 +1,7 @@
-"""Replication of the leader's log: appends, heartbeats, and their responses. The leader keeps one `Progress` object for
-each follower.
+"""Replication of the leader's log: appends, heartbeats, and their responses, with one `Progress` for each follower.
 
-When a response from a follower arrives, no append request is sent immediately. The method `flush` sends the new entries
-to all followers, once per `Ready`, so that each follower gets all new entries in one message.
+A response causes no append request at once. `flush` sends them once per `Ready`, so that each follower gets all new
+entries in one message.
 """
 
 from __future__ import annotations
@@ -18,9 +17,7 @@ from raftkv.raft.types import NodeId
 
 
 class Replication:
-    """The leader's records of all other members, sorted by node ID, so that two runs with the same seed produce the
-    same trace.
-    """
+    """The leader's records of the other members, sorted by ID so that equal seeds give equal traces."""
 
     __slots__ = ("_progress", "_ticks", "wants_flush")
 
@@ -33,9 +30,8 @@ class Replication:
     def sync_members(self, state: State) -> None:
         """Update the `Progress` objects after a membership change. New members start in the PROBE state.
 
-        After a member was removed, the leader tries for up to one election timeout to send the log entry with the
-        removal to this member. A member that has received the entry with its own removal knows the results of all its
-        proposals, and stops.
+        For up to one election timeout, the leader still tries to send a removed member its removal. With this entry,
+        the member has the results of all its proposals, and stops.
         """
         old = self._progress
         members = [node for node in state.membership.members if node != state.node_id]
@@ -75,9 +71,7 @@ class Replication:
         return progress.acked_round if progress else 0
 
     def is_caught_up(self, state: State, node: NodeId) -> bool:
-        """Whether a learner may become a voter: it has nine tenths of the log and receives the rest without
-        interruption.
-        """
+        """Whether a learner may vote: it has nine tenths of the log, and receives the rest without interruption."""
         progress = self._progress.get(node)
         return (
             progress is not None
@@ -86,9 +80,7 @@ class Replication:
         )
 
     def quorum_silent_ticks(self, state: State) -> int:
-        """Number of ticks for which no quorum has responded. The leader always counts itself as a node that
-        responds.
-        """
+        """Ticks for which no quorum has responded. The leader counts as responding."""
         return self._ticks - quorum_index(
             state.membership,
             lambda node: progress.last_contact_tick if (progress := self._progress.get(node)) else self._ticks,
@@ -102,11 +94,9 @@ class Replication:
         return active
 
     def best_successor(self, state: State, *, severity_below: int | None = None) -> NodeId:
-        """The voter that should become the next leader: the healthiest voter that responds. Among equally healthy
-        voters, the one with the highest match index is chosen. Returns 0 if no other voter has responded recently.
+        """The healthiest voter that responds, and among equals the one with the highest match index; 0 if none does.
 
-        If `severity_below` is set, only up-to-date followers that have reported a lower severity in this term are
-        considered.
+        With `severity_below`, only up-to-date followers count that have reported a lower severity in this term.
         """
         active = self.active_nodes(state)
         candidates = [
@@ -159,18 +149,17 @@ class Replication:
         progress.has_answered = True
 
     def _ask_about_lost_appends(self, state: State, node: NodeId, progress: Progress) -> None:
-        """Send an empty append request if the follower answers heartbeats, but has not confirmed new entries for a
-        heartbeat interval. The response to an empty append request shows which entries the follower lacks.
+        """If a follower answers heartbeats but has confirmed no entries for a heartbeat interval, send it an empty
+        append request. Its response shows which entries it lacks.
         """
         if self._ticks - progress.match_advanced_tick >= state.config.heartbeat_interval_ticks:
             progress.match_advanced_tick = self._ticks
             self._send_append(state, node, progress, empty=True)
 
     def read_confirmers(self, state: State, requesters: Collection[NodeId]) -> list[NodeId]:
-        """Followers that should confirm the waiting reads: the followers that requested the reads, and as many others
-        as a quorum needs.
+        """Followers that should confirm the waiting reads: those that requested them, and as many as a quorum needs.
 
-        The leader asks the same followers each time, so that the other followers have less to do.
+        The leader asks the same ones each time, so that the others have less to do.
         """
         chosen = [node for node in self._progress if node in requesters]
         others = [node for node in self._progress if node not in requesters]
@@ -200,9 +189,7 @@ class Replication:
             )
 
     def send_resignations(self, state: State) -> None:
-        """When the leader steps down, it tells all members, so that they can elect a new leader without waiting for an
-        election timeout.
-        """
+        """Tell all members that the leader steps down, so that they need not wait for an election timeout."""
         for node in self._progress:
             state.send(Resigned(sender=state.node_id, receiver=node, term=state.term))
 
@@ -276,9 +263,7 @@ class Replication:
         self._leave_snapshot(node, index)
 
     def snapshot_failed(self, node: NodeId) -> None:
-        """Send the next append request only after the follower has answered a heartbeat. If the leader tried again
-        immediately, it could spend all its time on a dead node.
-        """
+        """Wait for a heartbeat response before the next attempt, which could otherwise repeat for a dead node."""
         self._leave_snapshot(node, 0)
 
     def _leave_snapshot(self, node: NodeId, index: int) -> None:

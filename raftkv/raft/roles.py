@@ -1,7 +1,6 @@
-"""All changes of a node's term, vote and role are made in this module.
+"""All changes of a node's term, vote and role, which the roles request by returning a `Transition`.
 
-The message handler of a role returns a `Transition` object, and this module carries out the change. This module also
-decides how a node treats messages of later and earlier terms, which is the same in every role (Raft paper §5.1).
+Messages of later and earlier terms are handled here, too, because that is the same in every role (Raft paper §5.1).
 """
 
 from __future__ import annotations
@@ -46,12 +45,7 @@ class Roles:
         self.role: Role = Follower()
 
     def step(self, message: Message) -> None:
-        """Process a message from another node. The term of the message can be lower than, equal to or higher than this
-        node's term.
-
-        Raises:
-            LogLostError, LogConflictError: see `Raft.step`.
-        """
+        """Process a message of any term. Raises as `Raft.step` does."""
         state = self.state
         has_other_leader = isinstance(message, PreVoteResponse) and message.has_leader
         state.connectivity.contacted(message.sender, has_other_leader=has_other_leader)
@@ -64,9 +58,7 @@ class Roles:
     # Terms and votes
 
     def _on_higher_term(self, message: Message) -> bool:
-        """Handle a message of a later term (Raft paper §5.1). Returns False if the message must be ignored, because it
-        is a vote request and this node still has a leader.
-        """
+        """Handle a later term (Raft paper §5.1). Returns False for a vote request while this node has a leader."""
         state = self.state
         match message:
             case PreVoteRequest() | PreVoteResponse(granted=True):
@@ -81,9 +73,7 @@ class Roles:
         return True
 
     def _on_lower_term(self, message: Message) -> None:
-        """Handle a message whose term is lower than this node's current term. Most messages of earlier terms are
-        ignored, but some senders must be told that the term is now higher.
-        """
+        """Ignore a message of an earlier term, but tell some senders the current one."""
         state = self.state
         match message:
             case AppendRequest() | HeartbeatRequest() | InstallSnapshot():

@@ -1,21 +1,17 @@
-"""Records which writes to storage are in progress. When a write completes, this module determines which entries of the
-current log are certainly on disk.
+"""Tracks the writes to storage (*saves*) in progress, to know which entries of the current log are on disk.
 
-Each write to storage is called a save, and saves complete in the order in which they were created. When a save has
-completed, the disk contains the log as it was when the save was created. While a save is in progress, a new leader can
-replace log entries, so that the log in memory differs from the log on disk. For example, three saves are in progress:
+Saves complete in order. After a save, the disk contains the log as it was when the save was created, but a new leader
+can have replaced entries in the meantime. For example, three saves are in progress:
 
     save 1    contains entry 5 with term 2
     save 2    contains entry 5 with term 3, because a second leader has replaced the entry
     save 3    contains entry 5 with term 2, because a third leader has restored the entry
 
-When save 1 completes, entry 5 is the same on disk and in memory. Nevertheless, the node must not acknowledge entry 5
-yet, because save 2 will overwrite this entry on disk. It would therefore not be enough to compare the terms of the
-entries on disk and in memory.
+When save 1 completes, entry 5 is the same on disk and in memory. The node must still not acknowledge it, because save 2
+will overwrite it. Comparing terms is therefore not enough.
 
-For each save in progress, this module stores the index up to which the current log will certainly be on disk when the
-save has completed. If entries are removed from the end of the log, this index is lowered to the last remaining entry.
-The index of a save is never raised again.
+Each save in progress has an index up to which the current log will be on disk when it completes. A truncation lowers
+this index to the last remaining entry, and it is never raised again.
 """
 
 from __future__ import annotations
@@ -56,15 +52,11 @@ class Saves:
         return len(self._in_flight)
 
     def tick(self, commit_index: int) -> None:
-        """Allow one save per tick that contains nothing but a new commit index. More frequent saves of the commit index
-        are unnecessary, because every other save also contains it.
-        """
+        """Allow one save per tick that has only a new commit index. Every other save contains it anyway."""
         self.is_commit_due = commit_index > self._handed_out.commit_index
 
     def take(self, log: Log, term: int, vote: NodeId, ready: Ready) -> Save | None:
-        """Return the save for `ready`, or None if no save is needed. If there is nothing to write, an empty save is still
-        needed for messages that must wait until earlier saves are durable.
-        """
+        """Return the save for `ready`, if it needs one. Messages that wait for earlier saves need an empty one."""
         before = self._handed_out
         entries = log.take_unsaved()
         must_sync = bool(entries) or ready.install is not None or term != before.term or vote != before.vote
@@ -79,18 +71,13 @@ class Saves:
         return Save(mark, entries, mark.hard_state, ready.install, must_sync)
 
     def truncated_from(self, index: int) -> None:
-        """Record that the entries from `index` on were removed from the log. The saves in progress might still contain
-        the removed entries. When one of the saves in progress completes, only the entries before `index` are certain to
-        be on disk.
-        """
+        """Record that the entries from `index` on were removed, although saves in progress might contain them."""
         for save in self._in_flight:
             save.proves_index = min(save.proves_index, index - 1)
 
     def completed(self, mark: SavedMark) -> int:
-        """Record that a save and all earlier saves are on disk. `mark` identifies the save. Returns the index up to
-        which the current log is on disk.
-
-        Returns 0 if the completion of this save was already reported.
+        """Record that a save and all earlier ones are durable. Returns the index up to which the current log is on
+        disk; 0 if this save was already reported.
         """
         assert mark.sequence <= self._last_sequence, f"save {mark.sequence} was never handed out"
         proves_index = 0

@@ -1,8 +1,7 @@
 """The state that all roles share: term, vote, log, membership, timers, and the outbox for the next `Ready`.
 
-The code of each role reads this state, appends entries to the log, and adds messages to the outbox. The classes of the
-roles, such as `Leader` and `Follower`, never change the node's term, vote or role themselves. To request a change of
-the term, vote or role, a message handler returns a `Transition`, and `roles.Roles` carries out the change.
+The roles read this state, append entries, and add messages to the outbox. They never change the term, the vote or the
+role themselves, but return a `Transition`, which `roles.Roles` carries out.
 """
 
 from __future__ import annotations
@@ -26,13 +25,11 @@ from raftkv.raft.types import NO_NODE, Entry, Membership, NodeId, SnapshotMeta
 
 UNLIMITED_BYTES = 2**63
 TURNS_PER_TIMEOUT = 5
-"""The election timeout is divided into this number of periods, called turns. A turn is the time that a follower has to
-win an election before the next follower campaigns. Even on a busy host, an election takes less time than one turn.
+"""A *turn* is the time that a follower has to win an election before the next one campaigns. Even on a busy host, an
+election takes less.
 """
 UNHEALTHY_DELAY_TIMEOUTS = 2
-"""An unhealthy node waits for this many additional election timeouts before it campaigns, so that a healthy node can
-win first.
-"""
+"""Additional election timeouts before an unhealthy node campaigns, so that a healthy one can win first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +37,7 @@ class ToFollower:
     term: int
     leader: NodeId = NO_NODE
     cause: Loss = Loss.REFUSED
-    """The reason why this node is no longer the leader or a candidate. The trace contains this reason only if the node
-    was the leader or a candidate before.
-    """
+    """Why this node is no longer the leader or a candidate, if it was one. Only the trace uses it."""
     by: NodeId = NO_NODE
     """The node whose message caused the change of role. The trace contains the ID of this node."""
 
@@ -87,21 +82,15 @@ class State:
     pending: Ready | None = None
     """The outputs since the last call of `Raft.ready()`; None if there are no outputs."""
     election_elapsed_ticks: int = 0
-    """Number of ticks for which the election timer has been running. A message from the leader, a granted vote and the
-    start of a campaign reset this timer.
-    """
+    """The election timer. A message from the leader, a granted vote and the start of a campaign reset it."""
     election_offset_ticks: int = 0
     """Number of ticks that this node adds to the election timeout, so that not all nodes campaign at the same time."""
     severity: int = 0
     """How unhealthy this node is; 0 means healthy. See `Raft.set_severity`."""
     leader_gone: bool = False
-    """Whether this node may vote for another leader at once, because there is evidence that the leader has stopped or
-    resigned.
-    """
+    """Whether there is evidence that the leader has stopped or resigned, so that this node may vote at once."""
     stopped: set[NodeId] = field(default_factory=set)
-    """Nodes for which this node has evidence that their processes have ended. When a node in this set sends a message,
-    it is removed from the set.
-    """
+    """Nodes whose processes have evidently ended, until they send a message again."""
     tie_breaker: TieBreakerRecord | None = None
     """Last known content of the tie-breaker's record; None if there is no tie-breaker or it cannot be reached."""
     required_log: tuple[int, int] = (0, 0)
@@ -136,12 +125,10 @@ class State:
 
     @property
     def may_campaign(self) -> bool:
-        """Whether this node may start an election: it has a vote, or lost its vote in a membership change that is
-        possibly not committed yet.
+        """Whether this node has a vote, or lost it in a membership change that might not be committed.
 
-        It is possible that no other node has received the entry that removes this node. The remaining voters might then
-        need this node for a majority, so it must campaign. A candidate that is not a voter in the latest membership
-        does not count its own vote (dissertation §4.2.2).
+        No other node might have the entry that removes this node. The remaining voters might then need it for a
+        majority, so it must campaign, but does not count its own vote (dissertation §4.2.2).
         """
         return self.memberships.is_voter_since(self.log.commit_index, self.config.node_id)
 
@@ -169,9 +156,7 @@ class State:
 
     @property
     def election_timed_out(self) -> bool:
-        """Whether the election timeout has passed, so that this node should campaign. An unhealthy node waits longer
-        before it campaigns, but not forever, so that a healthy node can become the leader first.
-        """
+        """Whether this node should campaign. An unhealthy one waits longer, but not forever."""
         timeout_ticks = self.timeout_ticks
         delay_ticks = UNHEALTHY_DELAY_TIMEOUTS * timeout_ticks if self.severity else 0
         return self.election_elapsed_ticks >= timeout_ticks + self.election_offset_ticks + delay_ticks
@@ -185,9 +170,7 @@ class State:
 
     @property
     def successors(self) -> list[NodeId]:
-        """Voters other than the leader, in the order in which they campaign. All nodes compute the same order of
-        successors.
-        """
+        """Voters other than the leader, in the order in which they campaign. All nodes compute the same order."""
         membership = self.memberships.current
         return sorted((membership.voters | membership.outgoing_voters) - {self.leader})
 
@@ -198,13 +181,10 @@ class State:
         return successors.index(self.config.node_id) if self.config.node_id in successors else len(successors)
 
     def half_among(self, nodes: Collection[NodeId]) -> frozenset[NodeId]:
-        """Return the voters among the given nodes if the tie-breaker may let them continue alone. The tie-breaker can
-        only help a group that consists of exactly half of all voters. If the tie-breaker must not let these voters
-        continue, the result is an empty set.
+        """Return the voters among these nodes if the tie-breaker may let them continue alone, otherwise an empty set.
 
-        The tie-breaker's record acts as one more voter in a cluster with an even number of voters. The tie-breaker is
-        safe only if all voters agree on the set of voters. Before one half of the voters may continue alone, the latest
-        membership must be committed, because the other half might still use an earlier membership.
+        They must be exactly half of all voters. The latest membership must be committed, because the other half might
+        otherwise use an earlier one, and the tie-breaker is safe only if both halves agree on the voters.
         """
         membership = self.memberships.current
         half = membership.voters.intersection(nodes)
@@ -217,9 +197,7 @@ class State:
         return half if is_allowed else frozenset()
 
     def tie_break(self, term: int, half: frozenset[NodeId]) -> TieBreak | None:
-        """Return a request to the tie-breaker to let `half` of the voters lead in `term`. Returns None if the
-        tie-breaker's record does not permit an election by this half, or if the record cannot be reached.
-        """
+        """Return a request to let `half` lead in `term`; None if the record forbids it, or cannot be read."""
         wanted = TieBreakerRecord(term, half)
         if not half or self.tie_breaker is None or not admits(self.tie_breaker, wanted, last_term=self.log.last_term):
             return None
@@ -227,9 +205,7 @@ class State:
 
     @property
     def has_waited_for_other_half(self) -> bool:
-        """Whether this node may ask the tie-breaker now. The node must first give the other half of the voters enough
-        time to vote, unless the other half has stopped.
-        """
+        """Whether the tie-breaker may be asked: the other half has stopped, or has had enough time to vote."""
         others_stopped = 2 * len(self.membership.voters & self.stopped) >= len(self.membership.voters)
         turns_ticks = 0 if others_stopped else TURNS_BEFORE_TIE_BREAK * self._turn_ticks
         return self.connectivity.leaderless_ticks >= max(turns_ticks, self.config.tie_break_wait_ticks)
@@ -241,15 +217,13 @@ class State:
     def draw_election_timeout(self, *, after_pre_vote: bool = False) -> None:
         """Choose how long this node waits for a message from a leader before it starts an election.
 
-        All followers notice a leader's failure at the same time. The followers therefore wait for different times, in
-        order of rank, so that the first one usually wins its election before the second one starts. Every follower
-        waits at least two ticks longer than the election timeout, because the other voters reject candidates until
-        their own election timeouts have passed. A small random number of ticks is added, so that nodes with equal ranks
-        do not campaign at the same time.
+        All followers notice a leader's failure at the same time. They therefore wait for different times, in order of
+        rank, so that the first usually wins before the second starts. Each waits at least two ticks longer than the
+        election timeout, because the other voters reject candidates until then. A few random ticks separate nodes with
+        equal ranks.
 
-        If this node did not know a leader, its election timeout also gets a random addition of up to one full election
-        timeout (Raft paper §9.3). After a lost pre-vote, the node waits only half as long as after a lost vote, because
-        a pre-vote does not disturb other nodes.
+        Without a known leader, the random addition is up to one full election timeout (Raft paper §9.3). After a lost
+        pre-vote, which disturbs no other node, the wait is half as long as after a lost vote.
         """
         timeout_ticks = self.timeout_ticks
         if self.leader != NO_NODE:
@@ -278,9 +252,7 @@ class State:
         self.leader_gone = False
 
     def leader_is_gone(self) -> bool:
-        """Record that the leader has certainly stopped. Returns True if this node should be the first to start an
-        election.
-        """
+        """Record that the leader has certainly stopped. Returns whether this node should campaign first."""
         self.leader_gone = True
         self.election_elapsed_ticks = max(self.election_elapsed_ticks, self.timeout_ticks + 2)
         return self.rank == 0 and not self.severity
@@ -294,12 +266,11 @@ class State:
         self.outbox.messages += (message,)
 
     def send_after_save(self, message: VoteRequest | VoteResponse) -> None:
-        """Send this message only after the node's current term, vote and log were written to disk.
+        """Send this message only after the node's current term, vote and log are on disk.
 
-        Granted votes are sent only after the vote is on disk. Vote requests are also sent only after a save, because
-        they describe the candidate's log, which must not be lost afterwards. If a candidate sent vote requests before
-        its log was on disk, it could crash, restart with a shorter log, and win with votes that were granted for the
-        longer log.
+        This applies to granted votes, and also to vote requests, because they describe the candidate's log. The
+        candidate could otherwise crash, restart with a shorter log, and win with votes that were granted for the longer
+        one.
         """
         self.outbox.messages_after_save += (message,)
 
@@ -328,9 +299,8 @@ class State:
         return self.memberships.append(entries)
 
     def append_from_leader(self, entries: Sequence[Entry]) -> None:
-        """Append new entries from the leader. The entry before the new entries must be the same in the leader's log and
-        in this log. If existing entries conflict with the new ones, the existing entries are removed first. If a
-        removed entry contains a membership change, this change is rolled back.
+        """Append entries whose predecessor matches this log. Conflicting entries are removed first, and their
+        membership changes are rolled back.
         """
         position = self.log.first_new(entries)
         new = entries[position:]

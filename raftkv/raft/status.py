@@ -1,6 +1,4 @@
-"""The current state of one node, for operators, dashboards and tests. `RaftStatus` only describes the state to others,
-and the Raft core itself does not use it.
-"""
+"""The current state of one node, for operators, dashboards and tests. The core itself does not use it."""
 
 from __future__ import annotations
 

@@ -72,27 +72,19 @@ class Campaigned:
 
 @dataclass(frozen=True, slots=True)
 class VoteAnswered:
-    """This node answered a request for a vote or pre-vote. `refusal` is the reason for a refusal, or None if the vote
-    was granted.
-    """
+    """This node answered a request for a vote or pre-vote. `refusal` is None if it was granted."""
 
     candidate: NodeId
     term: int
     is_pre_vote: bool
     refusal: Refusal | None = None
     leader: NodeId = 0
-    """The leader, if the reason for the refusal is HAS_LEADER. `silent_ticks` is the time since that leader's last
-    message.
-    """
+    """For HAS_LEADER: the leader. `silent_ticks` is the time since its last message."""
     silent_ticks: int = 0
     vote: NodeId = 0
-    """The node for which this node has already voted in this term, if this vote is the reason for the refusal (VOTED).
-    The value is 0 if this node refuses because it already knows the leader of that term.
-    """
+    """For VOTED: the node that got this node's vote; 0 if this node already knows the leader of the term."""
     candidate_last: tuple[int, int] = (0, 0)
-    """Index and term of the candidate's last entry, if the reason for the refusal is LOG_BEHIND. `own_last` has the
-    index and term of this node's last entry.
-    """
+    """For LOG_BEHIND: index and term of the candidate's last entry. `own_last` has those of this node."""
     own_last: tuple[int, int] = (0, 0)
 
 
@@ -143,9 +135,7 @@ class TransferGivenUp:
 
 @dataclass(frozen=True, slots=True)
 class TieBreakAsked:
-    """This candidate has asked the tie-breaker to let the voters in `half` continue without the others, with this node
-    as the leader of `term`.
-    """
+    """This candidate has asked the tie-breaker to let it lead `half` in `term`."""
 
     term: int
     half: frozenset[NodeId]
@@ -153,10 +143,7 @@ class TieBreakAsked:
 
 @dataclass(frozen=True, slots=True)
 class TieBreakAnswered:
-    """The tie-breaker has answered this node's request. The request has succeeded if the tie-breaker's `record` now
-    contains the requested `term` and `half`. After a successful request, the voters in `half` may continue without the
-    other voters.
-    """
+    """The tie-breaker has answered. The request has succeeded if `record` contains `term` and `half`."""
 
     term: int
     half: frozenset[NodeId]
@@ -174,9 +161,7 @@ class Obstacle(Enum):
     UNCOMMITTED = "the latest change of the members may not be committed, so the other half may have dropped it"
     BEHIND = "the other half may have committed entries that are missing here"
     UNREADABLE = "the tie-breaker record cannot be read"
-    """UNREADABLE is also the reason if the cluster has no tie-breaker, because the Raft core cannot distinguish a
-    missing tie-breaker from a tie-breaker that cannot be read.
-    """
+    """Also the reason if the cluster has no tie-breaker, because the core cannot tell the difference."""
 
 
 @dataclass(frozen=True, slots=True)

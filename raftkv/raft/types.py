@@ -18,18 +18,14 @@ NO_NODE: NodeId = 0
 
 
 class EntryKind(IntEnum):
-    """The kind of a log entry, which determines how nodes process the entry. A node stops when it reads an entry of an
-    unknown kind, because a newer version wrote that entry.
-    """
+    """The kind of a log entry. A node stops at an unknown kind, which a newer version has written."""
 
     NOOP = 0
-    """An entry without commands that the leader appends at the beginning of its term (Raft paper §8). Committing the
-    NOOP also commits the entries of earlier terms. `data` is the leader's `RaftConfig.term_mark`.
+    """The first entry of a leader's term (Raft paper §8), which commits those of earlier terms with it. `data` is the
+    leader's `RaftConfig.term_mark`.
     """
     COMMANDS = 1
-    """`data` is a batch of commands for the state machine. The Raft core passes the commands on without reading
-    them.
-    """
+    """`data` is a batch of commands for the state machine. The core does not read it."""
     MEMBERSHIP = 2
     """`membership` takes effect when the entry is appended (dissertation §4.1). The Raft core passes `data` to the
     state machine without reading it.
@@ -105,9 +101,7 @@ class Proposal:
 
 @immutable
 class HardState:
-    """State that must survive a restart (Raft paper, figure 2). `commit_index` is optional and only speeds up the
-    restart.
-    """
+    """State that must survive a restart (Raft paper, figure 2). `commit_index` only speeds up the restart."""
 
     term: int = 0
     vote: NodeId = NO_NODE
@@ -116,9 +110,7 @@ class HardState:
 
 @immutable
 class SnapshotMeta:
-    """Describes a snapshot. The snapshot contains the effects of all log entries up to `index`, and `term` is the term
-    of the last of these entries. `membership` contains the voters and learners at `index`.
-    """
+    """The index and term of the last entry whose effect a snapshot contains, and the membership at that entry."""
 
     index: int = 0
     term: int = 0

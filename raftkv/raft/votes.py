@@ -72,9 +72,7 @@ def answer_vote(state: State, message: VoteRequest) -> bool:
 
 
 def answer_pre_vote(state: State, message: PreVoteRequest) -> None:
-    """Tell whether this node would vote for the sender. A granted pre-vote is not a promise, so this node might still
-    refuse its vote in the election (dissertation §9.6).
-    """
+    """Tell whether this node would vote for the sender, which is not a promise (dissertation §9.6)."""
     refusal = Refusal.HAS_LEADER if state.in_lease else _objection(state, message)
     trace_vote(state, message, refusal)
     granted = refusal is None

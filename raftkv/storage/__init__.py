@@ -1,5 +1,4 @@
-"""Durable storage of a node. The write-ahead log contains the node's log entries and its vote. The data directory
-belongs to one member, and contains the write-ahead log and all other files of this member.
+"""Durable storage of a node: the write-ahead log with its entries and its vote, and the data directory around it.
 
     DataDir       lock, identity and format of the directory; counts its runs                  data_dir
     WalWriter     thread of the log: one write and one sync for all saves that are queued      writer
@@ -42,15 +41,12 @@ written together. Records are atomic: after a crash, either all saves in a recor
   segments can be removed. A segment gets its name only after its head is synced. A segment file has its full size from
   the start, so a shorter file is damaged. In a new file, the log writes zeros ahead of the records, because syncing
   the first write to a block takes longer.
-- Each record contains the offset `durable`, up to which the segment was synced when the record was written. The
-  `durable` offset in later records shows whether a damaged record was ever synced:
-  - If the `durable` offset in a later record is beyond the damaged record, the damaged record had been synced. Opening
-    a log with a damaged, synced record raises a CorruptionError, and changes no file.
-  - If all later `durable` offsets are before the end of the damaged record, the saves in the damaged record were never
-    acknowledged. A damaged record without acknowledged saves is treated as an incomplete write, called a torn tail, and
-    is overwritten. Intact records can follow an incomplete record, because after a power failure, the disk might
-    contain only the later of two unsynced writes.
-  - If another segment follows, the segment must be intact up to the end that is recorded in the next segment.
+- Each record contains the offset `durable`, up to which the segment was synced when the record was written. Later
+  records therefore show whether a damaged record was ever synced:
+  - If a later `durable` offset is beyond it, it was. Opening the log raises a CorruptionError, and changes no file.
+  - Otherwise, its saves were never acknowledged. It is an incomplete write, a *torn tail*, and is overwritten. Intact
+    records can follow it, because after a power failure the disk might have only the later of two unsynced writes.
+  - If another segment follows, the segment must be intact up to the end that is recorded there.
 - When a log is opened, all records after the last `durable` offset are written again and synced. After a killed process
   or a failed sync, these records might exist only in the page cache, and a later sync would not write them. After
   this sync, an empty record with the new `durable` offset is written. Closing a log also writes an empty record.

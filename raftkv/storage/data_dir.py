@@ -1,5 +1,4 @@
-"""The data directory of a node, which belongs to one member of one cluster. Only one process can use the directory at a
-time.
+"""The data directory of a node, which belongs to one member of one cluster, and to one process at a time.
 
     <data-dir>/LOCK           flock; holds the pid of the process that uses the directory
                raftkv.json    format, identity, data id, runs, first term, checksum; replaced atomically
@@ -9,9 +8,8 @@ time.
                state/         files of the state machine
                set-aside/     data of earlier members that was damaged or outdated (`set_aside`)
 
-While a directory is being created, raftkv.json says that the directory is incomplete. If the process stops before the
-directory is complete, the next start creates the directory again. A directory with data but without raftkv.json, or
-without its log, is refused, because a member that has lost its votes must not vote again.
+While a directory is being created, raftkv.json marks it as incomplete, so that the next start creates it again. One
+with data but without raftkv.json or its log is refused, because a member that has lost its votes must not vote again.
 """
 
 from __future__ import annotations
@@ -190,12 +188,7 @@ class DataDir:
             self._description = _create(self.path, description, wal_options, self.files, os.urandom)
 
     def change_owner(self, identity: Identity) -> None:
-        """Give the directory to another member. Call this method only if the directory's current owner was never
-        started.
-
-        Raises:
-            DataDirError: the disk failed.
-        """
+        """Give the directory of a member that never started to another one. Raises DataDirError if the disk fails."""
         self._replace(replace(self._description, identity=identity))
 
     @staticmethod
@@ -298,9 +291,7 @@ def _create(
     files: FileSystem,
     random_bytes: RandomBytes,
 ) -> _Description:
-    """Create all files of a data directory, and replace existing ones. If the process crashes before all files are
-    created, raftkv.json still says that the directory is incomplete.
-    """
+    """Create or replace all files of a data directory. It counts as incomplete until the last step."""
     _write(path, description, files)
     for name in ("wal", "state"):
         files.mkdir(path / name)

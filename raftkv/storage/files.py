@@ -1,6 +1,4 @@
-"""The file operations that the storage package uses. Tests replace these operations by a simulated disk, which loses
-and tears data.
-"""
+"""The file operations of this package. Tests replace them by a simulated disk, which loses and tears data."""
 
 from __future__ import annotations
 
@@ -21,9 +19,7 @@ class FileSystem(Protocol):
     """
 
     def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
-        """Open a file for reading and writing. If `create` is set, create the file if it is missing. If `is_synced` is
-        set, each `write` with this handle makes the written data durable, which is faster than `write` and `sync`.
-        """
+        """Open a file for reading and writing. With `is_synced`, each `write` is durable, and faster than a `sync`."""
         ...
 
     def close(self, handle: int) -> None: ...
@@ -155,11 +151,9 @@ OS_FILES: Final[FileSystem] = OsFileSystem()
 
 
 def replace_file(files: FileSystem, directory: Path, temporary: str, name: str, data: bytes) -> None:
-    """Replace the content of a file in a single, durable step. After a crash, the file contains either the complete old
-    content or the complete new content.
+    """Durably replace a file: after a crash, it has either its whole old or its whole new content.
 
-    `temporary` is the name of the new file until the file is complete. After a crash, the temporary file might still
-    exist.
+    The new file has the name `temporary` until it is complete, and might keep it after a crash.
     """
     handle = files.open(directory / temporary, create=True)
     try:

@@ -3,13 +3,10 @@
     <data-dir>/flight/0000000000000004.jsonl     the older half
                       0000000000000005.jsonl     active segment; when it is full, the oldest is removed
 
-The flight record explains failures, so it must work during failures, and must never cause one. The method `append` only
-adds a line to a queue, and never waits for the disk. If the disk hangs, only the thread that writes the lines has to
-wait. If the disk is full or broken, the writing thread tries again later. The newest lines are always in memory. Lines
-are written to the file at once, so they survive the end of the process. Lines are synced a second after they were
-written, because a sync during a failover would delay the sync of the log.
-
-Readers skip lines that a crash has cut.
+The flight record explains failures, so it must work during them, and never cause one. `append` only queues a line. If
+the disk hangs, only the thread waits; if it is full or broken, the thread tries again later. The newest lines are
+always in memory. Lines are written at once, so they survive the end of the process, but synced a second later, because
+a sync during a failover would delay that of the log. Readers skip lines that a crash has cut.
 """
 
 from __future__ import annotations
@@ -32,17 +29,11 @@ DIRECTORY: Final = "flight"
 SEGMENT_BYTES_MAX: Final = 1024 * 1024
 SEGMENTS_MAX: Final = 2
 LINE_BYTES_MAX: Final = 32 * 1024
-"""Maximum size of a line. A line that exceeds the limit is cut off, so readers skip it. The limit is high, because the
-longest lines contain the names of all members several times.
-"""
+"""A longer line is cut off, so readers skip it. The longest lines name all members several times."""
 QUEUE_LINES_MAX: Final = 8192
-"""Maximum number of lines that wait for a disk that hangs or is full. If the queue is full, the oldest waiting lines
-are dropped.
-"""
+"""While the disk hangs or is full, the oldest waiting lines beyond this number are dropped."""
 BATCH_BYTES_MAX: Final = 64 * 1024
-"""Maximum number of bytes in one write to the flight record. The last write to a file can exceed the file's size limit
-by up to this number of bytes.
-"""
+"""Maximum size of one write, by which a segment can exceed its limit."""
 SYNC_AFTER_S: Final = 1.0
 RETRY_S: Final = 5.0
 """Delay after a disk error before the next attempt to write, unless a new line arrives earlier."""
@@ -52,11 +43,9 @@ log = logging.getLogger("raftkv.storage")
 
 
 def read_lines(data_dir: Path, files: FileSystem = OS_FILES) -> list[bytes]:
-    """Read all lines of the flight record in a data directory, oldest first. This function also works while the node
-    runs.
+    """Read the flight record of a data directory, oldest line first, also while its node runs.
 
-    If the process is writing or has crashed, the last line might be incomplete. After a power failure, other lines
-    might be incomplete, too.
+    The last line might be incomplete, and after a power failure others, too.
 
     Raises:
         StorageError: the flight record does not exist, or cannot be read.
@@ -117,12 +106,7 @@ class FlightFile:
         self._thread = threading.Thread(target=self._run, name="flight-record", daemon=True)
 
     def open(self) -> list[bytes]:
-        """Read the lines that earlier processes have written, and start the thread that writes new lines. If the disk
-        cannot be read, log a warning and continue without the lines of earlier runs.
-
-        Returns:
-            The lines that earlier processes have written to the flight record, oldest first.
-        """
+        """Start the thread, and return the lines of earlier runs, oldest first. If they cannot be read, log that."""
         try:
             self._files.mkdir(self._directory)
             self._begin_after(_segments(self._directory, self._files))
@@ -157,9 +141,7 @@ class FlightFile:
         return taken[::-1]
 
     def close(self, timeout_s: float) -> bool:
-        """Write and sync the queued lines. Returns False if the lines could not be written within `timeout_s`, because
-        the disk does not respond.
-        """
+        """Write and sync the queued lines. Returns False if the disk does not respond within `timeout_s`."""
         with self._news:
             self._is_closing = True
             self._news.notify()
@@ -167,9 +149,7 @@ class FlightFile:
         return not self._thread.is_alive()
 
     def _begin_after(self, numbers: Sequence[int]) -> None:
-        """The next write begins a new segment, with a higher number than all existing ones. If `_read_earlier` finds
-        that the last segment is not full, lines are appended to that segment instead.
-        """
+        """Let the next write begin a new segment, unless `_read_earlier` finds room in the last one."""
         self._number = max(numbers, default=0)
         self._offset = self._segment_bytes_max
 
@@ -212,9 +192,7 @@ class FlightFile:
                 return
 
     def _next_batch(self) -> tuple[list[bytes], bool]:
-        """Wait until there are lines to write, a sync is due, or the file is being closed. The returned lines also stay
-        in the queue until they have been written.
-        """
+        """Wait for lines to write, a due sync, or the close. The returned lines stay queued until they are written."""
         with self._news:
             while not self._queue and not self._is_closing:
                 wait_s = None if self._sync_at is None else self._sync_at - time.monotonic()
@@ -232,10 +210,7 @@ class FlightFile:
             return batch, self._is_closing
 
     def _forget(self, written: int) -> None:
-        """Remove written lines from the queue. If the queue is full, each new line removes the oldest line from the
-        queue, even if the oldest line is being written to disk. If a line was pushed out of the queue after it was
-        written to disk, it does not count as lost.
-        """
+        """Remove written lines from the queue. Those that newer lines pushed out during the write are not lost."""
         with self._news:
             pushed_out = min(written, self.lost_count - self._lost_before)
             self.lost_count -= pushed_out
@@ -259,9 +234,7 @@ class FlightFile:
             self._sync_at = time.monotonic() + SYNC_AFTER_S
 
     def _open_segment(self) -> None:
-        """Open the newest segment if it is not full. If the newest segment is full, begin a new one and delete the
-        oldest.
-        """
+        """Open the newest segment or, if it is full, begin a new one and delete the oldest."""
         if self._number is None:
             self._files.mkdir(self._directory)
             self._begin_after(_segments(self._directory, self._files))
@@ -287,9 +260,7 @@ class FlightFile:
             self._files.sync(self._handle)
 
     def _give_up_handle(self) -> None:
-        """Close the segment file, and continue even if this causes an error. The file is opened again when the next
-        line is written. If the last sync has failed, some lines might be missing in the file.
-        """
+        """Close the segment despite errors; the next write opens it again. After a failed sync, it might lack lines."""
         handle, self._handle = self._handle, None
         if handle is not None:
             try:

@@ -1,6 +1,4 @@
-"""Encodes and decodes the write-ahead log: segment headers, records, and the items in the records. This module has only
-pure functions; the docstring of `raftkv.storage` describes the layout.
-"""
+"""Pure functions that encode and decode the write-ahead log. The docstring of `raftkv.storage` has the layout."""
 
 from __future__ import annotations
 
@@ -33,14 +31,10 @@ _HEAD: Final = struct.Struct("<QQQ")
 
 
 class ItemKind(IntEnum):
-    """The different kinds of items that a record of the log can contain. An item of an unknown kind is never skipped,
-    because it might be a vote.
-    """
+    """The kinds of items in a record. An unknown kind is never skipped, because it might be a vote."""
 
     HEAD = 1
-    """The first item of a segment. The first item says where the previous segment ends, and which index and term the
-    last log entry had at that point.
-    """
+    """The first item of a segment: where the previous one ends, and the index and term of its last entry."""
     BASE = 2
     """A snapshot has replaced the entries up to its index, but later entries remain valid."""
     RESET = 3
@@ -55,9 +49,7 @@ class SegmentHeader:
     sequence: int
     salt: bytes
     capacity: int
-    """Size of the segment file when it was created. If the segment file is now shorter than this size, a part of it was
-    cut off.
-    """
+    """Size of the file when it was created. A shorter file was cut off."""
     format: int = FORMAT
 
 
@@ -101,9 +93,7 @@ def decode_segment_header(data: bytes) -> SegmentHeader:
 
 
 def encode_record(parts: Iterable[bytes], *, salt: bytes, offset: int, durable: int) -> bytearray:
-    """Encode items as one record. A record is valid only at the offset and in the log segment for which it was encoded.
-    Encoding copies the payload only once.
-    """
+    """Encode items as one record, which is valid only at this offset of this segment. Copies the payload once."""
     record = bytearray().join((bytes(RECORD_HEADER_BYTES), *parts))
     length = len(record) - RECORD_HEADER_BYTES
     assert length <= RECORD_PAYLOAD_BYTES_MAX, f"a record of {length} bytes"
@@ -158,9 +148,7 @@ def _item(kind: ItemKind, body: bytes) -> tuple[bytes, ...]:
 
 
 def save_items(save: Save) -> list[bytes]:
-    """Encode a save as a series of items. When the log is read, the items of a save must be applied in the order in
-    which this function returns them.
-    """
+    """Encode a save as items, in the order in which a reader must apply them."""
     parts: list[bytes] = []
     if save.reset_to is not None:
         parts += reset_item(save.reset_to)
@@ -172,11 +160,7 @@ def save_items(save: Save) -> list[bytes]:
 
 
 def decode_items(payload: memoryview) -> Iterator[Item]:
-    """Decode the items of an intact record.
-
-    Raises:
-        ValueError: an item has an unknown kind or cannot be decoded.
-    """
+    """Decode the items of an intact record. Raises ValueError for an unknown or malformed item."""
     offset = 0
     while offset < len(payload):
         if offset + _ITEM.size > len(payload):

@@ -64,12 +64,7 @@ class PeerRecords:
     """
 
     def __init__(self, directory: Path, *, files: FileSystem = OS_FILES) -> None:
-        """Read the file.
-
-        Raises:
-            CorruptionError: the file is damaged.
-            StorageError: the disk failed.
-        """
+        """Read the file. Raises CorruptionError if it is damaged, and StorageError if the disk fails."""
         self._directory = directory
         self._files = files
         self._lock = threading.Lock()
@@ -99,20 +94,13 @@ class PeerRecords:
             self._save(self._marks | {member: mark}, self.urls)
 
     def record_urls(self, urls: PeerUrls) -> None:
-        """Durably record the peer URLs of the other members. Raises StorageError if the file cannot be written to
-        disk.
-        """
+        """Durably record the peer URLs of the other members. Raises StorageError if the disk fails."""
         with self._lock:
             if urls != self.urls:
                 self._save(self._marks, urls)
 
     def forget(self, members: Iterable[NodeId]) -> None:
-        """Delete the recorded data of members that were removed from the cluster, because their IDs are never used
-        again. When this method returns, the deletion is durable.
-
-        Raises:
-            StorageError: the disk failed.
-        """
+        """Durably delete the records of removed members, whose IDs never return. Raises StorageError if that fails."""
         gone = frozenset(members)
         with self._lock:
             marks = {member: mark for member, mark in self._marks.items() if member not in gone}

@@ -46,16 +46,12 @@ class Segment:
     salt: bytes
     capacity: int
     last_index: int = 0
-    """Highest index of a log entry in this segment that might still be needed; 0 if the segment contains no such
-    entry.
-    """
+    """Highest index in this segment that might still be needed; 0 if there is none."""
 
 
 @dataclass(slots=True)
 class LogState:
-    """Contents of the log as far as it has been read. Log entries up to the index `missing_to` were in segments that no
-    longer exist. The log is only valid if these missing entries are covered by the snapshot in `base`.
-    """
+    """The log as far as it was read. Entries up to `missing_to` were in deleted segments, so `base` must cover them."""
 
     base: SnapshotMeta = field(default_factory=SnapshotMeta)
     hard_state: HardState = field(default_factory=HardState)
@@ -189,9 +185,7 @@ class _Replayer:
         return Replay(state, self.segments, self.end, self.durable, unproven, leftovers)
 
     def _later_records(self, salt: bytes) -> list[tuple[int, int, int]]:
-        """Find intact records after the first damaged record of the last segment. If a file is used again for a new
-        segment, its old content is never mistaken for records, because the old records contain another random salt.
-        """
+        """Find intact records after a damaged one. The old records of a reused file have another salt."""
         found = []
         whole = bytes(self.data)
         offset = whole.find(salt, self.end + 1)

@@ -25,9 +25,7 @@ REASON_FILE: Final = "reason.txt"
 BY_HAND: Final = "an operator has set it aside"
 _PUTTING_BACK: Final = "putting-back"
 _DATA: Final = ("state", "snapshots", "wal", "peers.json", "force-new-cluster.done", REFUSAL_FILE, FORMAT_FILE)
-"""Names of the files and directories to move, in this order. If only some of these files have been moved, the data
-directory still counts as damaged.
-"""
+"""What to move, in this order, so that the data directory counts as damaged until all of it has moved."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,19 +44,17 @@ class SetAside:
 
 
 def set_aside(data_dir: Path, *, kind: str, reason: str) -> Path | None:
-    """Durably move the data of a stopped member to a subdirectory. Before this call, the caller must have locked the
-    member's data directory.
+    """Durably move the data of a stopped member to a subdirectory. The caller must have locked the data directory.
+
+    Returns the subdirectory; None if there was no data.
 
     Args:
-        data_dir: the member's data directory. Certificates and the flight record are not moved.
+        data_dir: certificates and the flight record in it are not moved.
         kind: a word that becomes part of the subdirectory's name.
         reason: the complete error message, which is stored with the data.
 
-    Returns:
-        The path of the new subdirectory. If there was no data, the result is None.
-
     Raises:
-        StorageError: the disk failed. A further call of this function moves the remaining files.
+        StorageError: the disk failed. A further call moves the remaining files.
     """
     with disk_errors(f"cannot set aside the data in {data_dir}"):
         names = [name for name in _DATA if os.path.lexists(data_dir / name)]
@@ -106,11 +102,7 @@ def put_back(data_dir: Path, kept: Path) -> Path | None:
 
 
 def list_set_aside(data_dir: Path) -> list[SetAside]:
-    """Return a list of all damaged or outdated data that was moved to subdirectories of a data directory, oldest first.
-
-    Raises:
-        StorageError: the data directory cannot be read.
-    """
+    """List the data that was set aside, oldest first. Raises StorageError if the directory cannot be read."""
     with disk_errors(data_dir / SET_ASIDE):
         return [SetAside(path, _bytes_on_disk(path), _reason(path)) for path in _kept(data_dir)]
 

@@ -1,5 +1,4 @@
-"""The write-ahead log of a node. A user of the log can append saves, sync them, and remove old entries. All calls are
-synchronous, and one thread at a time uses the log (`WalWriter`).
+"""The write-ahead log of a node. All calls are synchronous, and one thread at a time uses it (`WalWriter`).
 
 This module is responsible for the order of disk operations. A new segment gets its name only after its first record is
 synced. An old segment is removed only after all data that replaces it is synced.
@@ -37,13 +36,9 @@ class WalOptions:
     """Raises ValueError when a value is out of range."""
 
     segment_bytes: int = 16 * 1024 * 1024
-    """Size of a normal segment file, in bytes. If a single save is larger than this, it gets a larger segment of its
-    own.
-    """
+    """Size of a segment file. A larger save gets a larger segment of its own."""
     spare_segments_max: int = 1
-    """When a segment is no longer needed, its file is kept and used again later, because overwriting a file changes no
-    metadata of the file system. This setting limits how many old segment files are kept for reuse.
-    """
+    """Number of old segment files kept for reuse, because overwriting a file changes no metadata."""
 
     def __post_init__(self) -> None:
         if self.segment_bytes < 512:
@@ -170,9 +165,7 @@ class Wal:
         return len(self._segments)
 
     def append(self, saves: Sequence[Save]) -> None:
-        """Write several saves together, in a single record. After a crash, either all of these saves are in the log or
-        none of them, because they share one record. The saves are certain to survive a crash only after a call of
-        `sync`, which often has nothing left to do.
+        """Write several saves in one record, so that a crash leaves all or none. They are durable only after `sync`.
 
         Raises:
             DiskFullError: the disk has no space for a new segment.
@@ -203,11 +196,7 @@ class Wal:
                 self._drop_segments()
 
     def compact(self, base: SnapshotMeta) -> None:
-        """Remove all log entries with an index up to `base`, because a snapshot contains their effects. Segments that
-        contain no later entries are deleted, or kept for reuse. The removal is already durable when this method
-        returns.
-
-        If the log already begins at `base` or later, this method does nothing.
+        """Durably remove the entries up to `base`, if there are any. Segments without later ones are deleted or reused.
 
         Raises:
             DiskFullError: the disk has no space for a new segment.
@@ -225,11 +214,10 @@ class Wal:
             self._drop_segments()
 
     def close(self) -> None:
-        """Sync the log, write a record which proves this, and close the file. Closing the log several times is allowed.
+        """Sync the log, write a record which proves this, and close the file. May be called several times.
 
         Raises:
-            StorageError: the disk failed while the log was being closed. If the log has failed before, this method
-                raises nothing.
+            StorageError: the disk failed, unless the log had failed before.
         """
         if self._handle is None:
             return
@@ -301,17 +289,13 @@ class Wal:
             self._durable = self._tail
 
     def _leave_mark(self) -> None:
-        """Write an empty record, which proves that everything before it was synced. If an earlier record is later found
-        to be damaged, an interrupted write cannot be the reason, so the log is corrupt.
-        """
+        """Write an empty record, which proves that all before it was synced. Damage there is then no torn tail."""
         self._make_room(())
         self._write(())
         self._sync()
 
     def _begin_segment(self, first_record_bytes: int) -> None:
-        """Begin a new segment. The new file is renamed to the segment's name only after its first record is synced. The
-        previous segment must already be synced.
-        """
+        """Begin a new segment, which gets its name after its first record is synced. The previous one must be synced."""
         sequence = self._segments[-1].sequence + 1 if self._segments else 1
         salt = self._new_salt()
         assert len(salt) == 8, f"a salt of {len(salt)} bytes"
@@ -394,9 +378,7 @@ class Wal:
                 self._keep_or_unlink(path, path, size)
 
     def _drop_segments(self) -> None:
-        """Remove the oldest segment files if the log no longer needs any entries in them. Before this call, all data
-        that replaces the removed segments must have been synced.
-        """
+        """Remove the oldest segments that have no needed entries. The data that replaces them must be synced."""
         assert self._durable == self._tail, f"synced to {self._durable} of {self._tail}"
         self._was_reset = False
         dropped = False

@@ -1,11 +1,9 @@
-"""A thread that writes the log to disk. While one write is in progress, further saves are collected. All saves that
-were collected during a write are written together, and need only one sync.
+"""The thread that writes the log. Saves that arrive during a write are written together, and share one sync.
 
-The event loop queues saves and never waits for the disk. Saves are acknowledged in the order in which they were queued.
-A watchdog reads `in_flight_since` to detect a slow disk. After a failed write or sync, no further save is acknowledged.
+The event loop queues saves and never waits for the disk. They are acknowledged in order, and none after a failed write
+or sync. A watchdog reads `in_flight_since` to detect a slow disk.
 
-`WalQueue` writes the saves, one group at a time. `WalWriter` runs the queue on a thread; the simulator runs the queue
-in virtual time.
+`WalQueue` writes the saves. `WalWriter` runs it on a thread, and the simulator in virtual time.
 """
 
 from __future__ import annotations
@@ -22,24 +20,19 @@ from raftkv.raft.types import SavedMark, SnapshotMeta
 from raftkv.storage.wal import Wal
 
 GROUP_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Maximum total size, in bytes, of the saves that are written together in one record. A higher limit would delay the
-saves that arrived first, and would hardly reduce the total time.
-"""
+"""Maximum size of the saves in one record. More would delay the first ones, and hardly save time."""
 
 Done = Callable[[SavedMark], None]
 
 
 class WalQueue:
-    """Queue of saves and compactions for a `Wal`. Only the queue may use the `Wal`, and the queue also closes the `Wal`
-    at the end.
+    """Queue of saves and compactions for a `Wal`. One thread calls `work`; any thread may call the other methods.
 
-    One thread calls `work`. All other methods may be called from any thread. The queue needs no size limit, because the
-    Raft core limits the uncommitted entries of a leader, and the entries that are sent to a follower before it
-    responds.
+    It needs no bound, because the Raft core limits a leader's uncommitted entries, and those in flight to a follower.
 
     Args:
-        wal: the log, which no other code may use from now on.
-        failed: function that `work` calls after an error. No further save is acknowledged after this call.
+        wal: the log, which no other code may use from now on. The queue closes it at the end.
+        failed: called by `work` after an error. No further save is acknowledged.
         clock: returns the time of a monotonic clock, in seconds.
     """
 
@@ -85,17 +78,13 @@ class WalQueue:
         return self._queue.qsize()
 
     def finish(self) -> None:
-        """After all saves and compactions in the queue are done, close the log. After this call, callers must not add
-        anything to the queue. Calling `finish` several times is allowed.
-        """
+        """Close the log after all queued work. Nothing may be queued afterwards. May be called several times."""
         if not self._closing:
             self._closing = True
             self._queue.put(None)
 
     def work(self) -> bool:
-        """Write the next group of saves, or run the next compaction. If the queue is empty, wait for a save or a
-        compaction. Returns False if there is nothing more to do, because `finish` was called or the log has failed.
-        """
+        """Wait for the next group of saves or compaction, and run it. Returns False after `finish` or a failure."""
         try:
             if self._step():
                 return True
@@ -112,9 +101,6 @@ class WalQueue:
         return False
 
     def _step(self) -> bool:
-        """Write the next group of saves, or run the next compaction. If the queue is empty, wait for a save or a
-        compaction. Returns False after `finish`.
-        """
         group: list[tuple[Save, Done]] = []
         size = 0
         item = self._queue.get()
@@ -165,11 +151,10 @@ class WalWriter(WalQueue):
         self._thread.start()
 
     def close(self, timeout_s: float | None = None) -> bool:
-        """Process everything that is queued, close the log, and stop the thread.
+        """Finish the queue, close the log, and stop the thread.
 
-        Returns:
-            The result is False if the log could not be closed within `timeout_s`, because the disk does not respond.
-            The thread is a daemon, so the process can still exit.
+        Returns False if the disk does not respond within `timeout_s`. The thread is a daemon, so the process can still
+        exit.
         """
         self.finish()
         self._thread.join(timeout_s)
