@@ -18,8 +18,8 @@ ROWS: dict[int, set[str]] = {
     7: {"server", "client", "aio"},
     6: {"node"},
     5: {"transport"},
-    4: {"net.blocking_channel", "net.listeners", "storage", "state.machine"},
-    3: {"wire", "lineage", "config", "state.watch", "diagnosis.doctor", "net.grpc_status"},
+    4: {"config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
+    3: {"wire", "lineage", "serve_flags", "state.watch", "diagnosis.doctor", "net.grpc_status"},
     2: {
         "raft",
         "state.mvcc",

@@ -24,7 +24,7 @@ import click
 from raftkv.cli.main import error_line
 from raftkv.cli.serve.command import ParsedFlag, ServeCommand, serve
 from raftkv.cli.serve.join import client_to_join
-from raftkv.cli.serve.log_format import LOG_LEVELS, log_formatter
+from raftkv.cli.serve.log_format import log_formatter
 from raftkv.cli.serve.node_config import config_from
 from raftkv.cli.serve.node_process import run, run_loop
 from raftkv.config import ServerConfig
@@ -44,6 +44,7 @@ from raftkv.node import Node
 from raftkv.node.membership.transfer import step_down
 from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
+from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
 from raftkv.version import __version__
 

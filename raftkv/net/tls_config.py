@@ -44,20 +44,6 @@ ALIASES = {
 """Older names of cipher suites in Go, which etcd also accepts."""
 
 
-PEER_TLS_FIELDS = (
-    "cert_file",
-    "key_file",
-    "trusted_ca_file",
-    "client_cert_auth",
-    "client_crl_file",
-    "client_cert_allowed_hostname",
-    "allowed_cn",
-    "auto_tls",
-    "client_cert_file",
-    "client_key_file",
-)
-"""Fields of `TlsConfig` for which peers have a separate flag."""
-
 PEER_FLAGS = {
     "client_crl_file": "--peer-crl-file",
     "client_cert_allowed_hostname": "--peer-cert-allowed-hostname",

@@ -1,8 +1,7 @@
 """`raftkv serve`: runs a node until SIGTERM or Ctrl-C.
 
-The flags have the same names as in etcd. This module defines the flags that raftkv implements, and
-`raftkv.cli.serve.etcd_flags` lists all other flags of etcd. `raftkv.cli.serve.flag_sources` reads all flags from the command line,
-environment variables or a file, and `raftkv.config` checks the values.
+The flags are declared in `raftkv.serve_flags`. `flag_sources` reads them from the command line, the environment or a
+file, and `node_config` turns their values into a `ServerConfig`.
 """
 
 from __future__ import annotations
@@ -10,10 +9,10 @@ from __future__ import annotations
 import logging
 import os
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -21,26 +20,17 @@ from raftkv.cli.options import Duration, Flag
 from raftkv.cli.serve import etcd_flags
 from raftkv.cli.serve.etcd_flags import EtcdFlag
 from raftkv.cli.serve.flag_sources import gather, words_for
-from raftkv.cli.serve.log_format import LOG_FORMATS, LOG_LEVELS, set_up_logging
-from raftkv.cli.serve.node_config import PEER_TLS_FLAGS, TIE_BREAKER_FLAGS, TLS_FLAGS, config_from, with_reachable_host
+from raftkv.cli.serve.log_format import set_up_logging
+from raftkv.cli.serve.node_config import config_from, with_reachable_host
 from raftkv.cli.serve.node_process import run, run_loop
 from raftkv.cli.units import parse_size, parse_time
 from raftkv.cli.version import show_version
-from raftkv.config import (
-    AUTH_TOKEN_TTL_S,
-    DEFAULT_TOKEN,
-    QUOTA_BYTES,
-)
+from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
-from raftkv.net.addresses import (
-    DEFAULT_CLIENT_URL,
-    DEFAULT_PEER_URL,
-)
-from raftkv.net.tls_config import TLS_VERSIONS
+from raftkv.net.tls_config import TlsConfig
+from raftkv.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag
 
 log = logging.getLogger("raftkv")
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 EXAMPLES = """\b
 Examples:
@@ -93,12 +83,53 @@ class Retention(click.ParamType):  # type: ignore[type-arg]
     name = "retention"
 
 
-def flag(name: str, *, etcd_name: str = "", **attributes: Any) -> Callable[[F], F]:
-    """Add a flag to `raftkv serve`. `etcd_name` is another name that some versions of etcd use for the flag."""
-    names = [name, etcd_name] if etcd_name else [name]
-    if type(attributes.get("default")) is int:
-        attributes.setdefault("type", Number())
-    return click.option(*names, name.removeprefix("--").replace("-", "_"), **{"show_default": True, **attributes})
+def _option(flag: ServeFlag, defaults: ServerConfig | TlsConfig) -> click.Option:
+    """Create the option for a row of the table."""
+    names = [*filter(None, (flag.name, flag.etcd_name)), flag.key]
+    default = _as_argument(flag, getattr(defaults, flag.field_name)) if flag.default is None else flag.default
+    if flag.value == SWITCH:
+        return Flag(names, default=default, help=flag.help)
+    return click.Option(
+        names,
+        type=_type_of(flag),
+        metavar=flag.value if isinstance(flag.value, str) else None,
+        default=default,
+        show_default=flag.shown or default != "",
+        multiple=default == (),
+        help=flag.help,
+    )
+
+
+def _as_argument(flag: ServeFlag, default: Any) -> Any:
+    """Return the default of a field as a user would write it."""
+    if default is None:
+        return "" if flag.value == "FILE" else None
+    if flag.value == "DURATION":
+        unit, size = next((one for one in (("h", 3600), ("m", 60)) if default and default % one[1] == 0), ("s", 1))
+        return f"{default / size:g}{unit}"
+    if flag.value in NUMBERS:
+        return int(default)
+    return ",".join(default) if isinstance(default, tuple) else default
+
+
+def _type_of(flag: ServeFlag) -> Any:
+    if isinstance(flag.value, tuple):
+        return click.Choice(flag.value)
+    if flag.value == "DURATION":
+        return Duration(zero=flag.allowed is None or flag.allowed.or_zero or flag.allowed.low == 0)
+    if flag.value in NUMBERS:
+        return Number()
+    return Retention() if flag.value == RETENTION else click.STRING
+
+
+_NODE, _TLS = ServerConfig(), TlsConfig()
+SECTIONS = {
+    "Tie-breaker, with which half of the members can continue alone": [_option(one, _NODE) for one in TIE_BREAKER],
+    "TLS for clients, at https:// URLs": [_option(one, _TLS) for one in CLIENT_TLS],
+    "TLS between members, at https:// URLs": [_option(one, _TLS) for one in PEER_TLS],
+}
+"""The sections of --help that follow the general options."""
+SECTION_OPTIONS = [option for options in SECTIONS.values() for option in options]
 
 
 class EtcdOption(click.Option):
@@ -154,15 +185,9 @@ class ServeCommand(click.Command):
             raise
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        peers = frozenset(PEER_TLS_FLAGS.values())
-        others = frozenset(str(one.name) for one in self.get_params(ctx)) - TLS_FLAGS - peers - TIE_BREAKER_FLAGS
-        for title, chosen in (
-            ("Options", others),
-            ("Tie-breaker, with which half of the members can continue alone", TIE_BREAKER_FLAGS),
-            ("TLS for clients, at https:// URLs", TLS_FLAGS),
-            ("TLS between members, at https:// URLs", peers),
-        ):
-            shown = (one for one in self.get_params(ctx) if one.name in chosen)
+        general = [one for one in self.get_params(ctx) if one not in SECTION_OPTIONS]
+        sections: dict[str, Sequence[click.Parameter]] = {"Options": general, **SECTIONS}
+        for title, shown in sections.items():
             with formatter.section(title):
                 formatter.write_dl([record for one in shown if (record := one.get_help_record(ctx)) is not None])
         for title, refused in (
@@ -179,456 +204,9 @@ class ServeCommand(click.Command):
 @click.command(
     "serve",
     cls=ServeCommand,
+    params=[*(_option(one, _NODE) for one in GENERAL), *SECTION_OPTIONS],
     epilog=EXAMPLES,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
-)
-@flag("--name", default="default", metavar="NAME", help="Name of this member.")
-@flag(
-    "--zone",
-    default="",
-    show_default=False,
-    metavar="ZONE",
-    help="Failure domain of this member, such as its rack or site. `raftkv doctor` checks whether the failure "
-    "of one zone stops the cluster.",
-)
-@flag("--data-dir", default=None, metavar="DIR", show_default="NAME.raftkv", help="Data directory of this member.")
-@flag("--listen-client-urls", default=DEFAULT_CLIENT_URL, metavar="URLS", help="URLs to listen on for client traffic.")
-@flag(
-    "--advertise-client-urls",
-    default="",
-    show_default="the listen URLs",
-    metavar="URLS",
-    help="Client URLs to advertise to the rest of the cluster and to clients.",
-)
-@flag(
-    "--listen-client-http-urls",
-    default="",
-    show_default="the clients' URLs",
-    metavar="URLS",
-    help="Separate URLs to listen on for JSON requests (/v3/...), health checks and metrics, so that the "
-    "client URLs serve only gRPC.",
-)
-@flag(
-    "--listen-metrics-urls",
-    default="",
-    show_default="nowhere else",
-    metavar="URLS",
-    help="Additional URLs that serve only metrics and health checks.",
-)
-@flag(
-    "--host-whitelist",
-    default="*",
-    metavar="HOSTS",
-    help="Additional host names at which browsers may open the status page (/). API requests are accepted at "
-    "any host name.",
-)
-@flag(
-    "--listen-peer-urls",
-    default=DEFAULT_PEER_URL,
-    metavar="URLS",
-    help="URLs to listen on for peer traffic, from the other members.",
-)
-@flag(
-    "--initial-advertise-peer-urls",
-    default="",
-    show_default="the listen URLs",
-    metavar="URLS",
-    help="Peer URLs of this member to advertise to the rest of the cluster.",
-)
-@flag(
-    "--initial-cluster",
-    default="",
-    show_default="this node alone",
-    metavar="NAME=URL,...",
-    help="Names and peer URLs of the initial members of a new cluster.",
-)
-@flag(
-    "--join",
-    default="",
-    metavar="URLS",
-    help="Client URLs of a running cluster that this node joins; no --initial-* flag is needed.",
-)
-@flag(
-    "--initial-cluster-state",
-    default="new",
-    type=click.Choice(["new", "existing"]),
-    help="Initial cluster state: start a new cluster, or join an existing one.",
-)
-@flag(
-    "--initial-cluster-token",
-    default=DEFAULT_TOKEN,
-    metavar="TOKEN",
-    help="Initial cluster token, which distinguishes clusters whose members have the same URLs.",
-)
-@flag(
-    "--voters",
-    default=None,
-    type=int,
-    show_default="all members vote",
-    metavar="N",
-    help="Number of voting members that a new cluster keeps; additional members are spares, which replace "
-    "failed voters.",
-)
-@flag(
-    "--replace-after",
-    default=None,
-    type=Duration(zero=True),
-    show_default="5m",
-    metavar="DURATION",
-    help="If a voter does not answer for this long, a spare member replaces it; 0: never. In a running "
-    "cluster, `raftkv cluster-size` changes --voters and --replace-after.",
-)
-@flag(
-    "--force-new-cluster",
-    cls=Flag,
-    default=False,
-    help="Start a new one-member cluster with this member's data. Use this flag only if the quorum is "
-    "permanently lost.",
-)
-@flag(
-    "--auto-rebuild",
-    cls=Flag,
-    default=True,
-    help="If this member's data is damaged or lost, replace this member by a new one, which copies the data "
-    "from the other members. With --auto-rebuild=false, a node with damaged data stops instead.",
-)
-@flag(
-    "--heartbeat-interval",
-    default=50,
-    metavar="MS",
-    help="Heartbeat interval: time between two heartbeats of the leader.",
-)
-@flag(
-    "--election-timeout",
-    default=300,
-    metavar="MS",
-    help="Election timeout: time without a heartbeat before a follower starts an election; at least 5 "
-    "heartbeat intervals.",
-)
-@flag("--snapshot-count", default=10_000, metavar="N", help="Number of log entries to keep for slow followers.")
-@flag(
-    "--quota-backend-bytes",
-    default=QUOTA_BYTES,
-    metavar="BYTES",
-    help="Storage quota: database size above which puts are rejected.",
-)
-@flag("--max-request-bytes", default=3 * 1024**2 // 2, metavar="BYTES", help="Maximum size of a client request.")
-@flag("--max-txn-ops", default=128, metavar="N", help="Maximum number of operations in a transaction.")
-@flag(
-    "--max-watches-per-connection",
-    default=20_000,
-    metavar="N",
-    help="Maximum number of watches on one client connection.",
-)
-@flag(
-    "--watch-progress-notify-interval",
-    etcd_name="--experimental-watch-progress-notify-interval",
-    default="10m",
-    type=Duration(),
-    metavar="DURATION",
-    help="Interval between progress notifications, which are sent to watches that request them and have no new events.",
-)
-@flag(
-    "--auto-compaction-mode",
-    default="periodic",
-    type=click.Choice(["periodic", "revision"]),
-    help="Meaning of --auto-compaction-retention: a time (periodic) or a number of revisions (revision).",
-)
-@flag(
-    "--auto-compaction-retention",
-    default="0",
-    type=Retention(),
-    metavar="HOURS|DURATION|N",
-    help="Auto compaction: how much key history to keep, as a time or a number of revisions; 0: keep everything.",
-)
-@flag(
-    "--limit-history",
-    cls=Flag,
-    default=False,
-    help="Compact the key history before it fills the quota. Unless --auto-compaction-retention is set, also compact "
-    "history that is older than an hour.",
-)
-@flag(
-    "--corrupt-check-time",
-    etcd_name="--experimental-corrupt-check-time",
-    default="1h",
-    type=Duration(zero=True),
-    metavar="DURATION",
-    help="Interval between corruption checks, in which the leader compares the data of all members; 0: no checks.",
-)
-@flag(
-    "--log-level",
-    default="info",
-    type=click.Choice(list(LOG_LEVELS)),
-    help="Log only messages of this level and above.",
-)
-@flag("--debug", cls=Flag, default=False, help="The same as --log-level debug.")
-@flag(
-    "--log-format",
-    default="console",
-    type=click.Choice(LOG_FORMATS),
-    help="Log format: console (text), or json (one JSON object per line, with etcd's field names).",
-)
-@flag(
-    "--log-outputs",
-    default="default",
-    metavar="WHERE,...",
-    help="Log outputs: stderr, stdout or file names. A log file that was moved away, for example by "
-    "logrotate, is created again.",
-)
-@flag(
-    "--auth-token",
-    default="simple",
-    metavar="KIND",
-    help="Type of the authentication tokens: simple, or jwt,OPTIONS.",
-)
-@flag(
-    "--auth-token-ttl",
-    default=int(AUTH_TOKEN_TTL_S),
-    metavar="SECONDS",
-    help="Time without a request after which an authentication token expires.",
-)
-@flag(
-    "--audit-log",
-    default="",
-    show_default="nowhere",
-    metavar="FILE",
-    help="Where to write the audit log: a file name, or stderr.",
-)
-@flag("--enable-drills", cls=Flag, default=False, help="Allow `raftkv drill` to inject faults into this member.")
-@flag(
-    "--watchdog-fsync",
-    default=300,
-    metavar="MS",
-    help="The leader transfers its leadership if a write to its log takes longer than this; 0: never.",
-)
-@flag(
-    "--watchdog-apply",
-    default=1_000,
-    metavar="MS",
-    help="The leader transfers its leadership if its state machine makes no progress for this long; 0: never.",
-)
-@flag(
-    "--watchdog-loop",
-    default=250,
-    metavar="MS",
-    help="The leader transfers its leadership if its event loop is repeatedly blocked for this long; 0: never.",
-)
-@flag(
-    "--watchdog-disk-free",
-    default=64 * 1024**2,
-    metavar="BYTES",
-    help="The leader transfers its leadership if its disk has less free space than this; 0: never.",
-)
-@flag(
-    "--watchdog-recovery",
-    default=10_000,
-    metavar="MS",
-    help="Time without problems after which an unhealthy member can become the leader again.",
-)
-@flag(
-    "--peer-dial",
-    default=(),
-    multiple=True,
-    metavar="NAME=HOST:PORT",
-    help="Connect to the member NAME at this address instead of its peer URL; repeatable.",
-)
-@click.option(
-    "--config-file",
-    metavar="FILE",
-    default="",
-    show_default=False,
-    help="YAML file with the flags; all other flags and environment variables are then ignored.",
-)
-@flag(
-    "--cert-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="TLS certificate of the server, followed by intermediate certificates; the file is reloaded when it changes.",
-)
-@flag("--key-file", default="", show_default=False, metavar="FILE", help="Unencrypted private key of --cert-file.")
-@flag(
-    "--trusted-ca-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Trusted CA certificates: every client must present a certificate that one of these CAs has signed.",
-)
-@flag(
-    "--client-cert-auth",
-    cls=Flag,
-    default=False,
-    help="Require client certificates. Without --trusted-ca-file, certificates of all CAs that the system "
-    "trusts are accepted.",
-)
-@flag(
-    "--client-crl-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Certificate revocation list (CRL) for client certificates; the file is reloaded when it changes.",
-)
-@flag(
-    "--client-cert-allowed-hostname",
-    default="",
-    show_default="any",
-    metavar="HOSTS",
-    help="Allowed host names: a client certificate must be valid for one of them.",
-)
-@flag(
-    "--auto-tls",
-    cls=Flag,
-    default=False,
-    help="Create a self-signed certificate if --cert-file is not given. A self-signed certificate encrypts "
-    "traffic, but does not prove the identity of the server.",
-)
-@flag(
-    "--self-signed-cert-validity",
-    default=1,
-    metavar="YEARS",
-    help="Validity period of the certificates that --auto-tls and --peer-auto-tls create.",
-)
-@flag(
-    "--tls-min-version",
-    default="TLS1.2",
-    metavar="VERSION",
-    help=f"Minimum TLS version: {' or '.join(TLS_VERSIONS)}.",
-)
-@flag("--tls-max-version", default="", show_default="the highest", metavar="VERSION", help="Maximum TLS version.")
-@flag(
-    "--cipher-suites",
-    default="",
-    show_default="the safe ones",
-    metavar="SUITES",
-    help="Allowed cipher suites for TLS 1.2, by their names in Go.",
-)
-@flag(
-    "--client-cert-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="No effect; accepted because etcd has this flag.",
-)
-@flag(
-    "--client-key-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="No effect; accepted because etcd has this flag.",
-)
-@flag(
-    "--peer-cert-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="TLS certificate for connections between members; the file is reloaded when it changes.",
-)
-@flag(
-    "--peer-key-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Unencrypted private key of --peer-cert-file.",
-)
-@flag(
-    "--peer-trusted-ca-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Trusted CA certificates for peer traffic: every member must present a certificate that one of these "
-    "CAs has signed.",
-)
-@flag(
-    "--peer-client-cert-auth",
-    cls=Flag,
-    default=False,
-    help="Require certificates from other members. Without --peer-trusted-ca-file, certificates of all CAs "
-    "that the system trusts are accepted.",
-)
-@flag(
-    "--peer-crl-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Certificate revocation list (CRL) for certificates of members; the file is reloaded when it changes.",
-)
-@flag(
-    "--peer-cert-allowed-cn",
-    default="",
-    show_default="any",
-    metavar="NAMES",
-    help="Allowed common names (CN): the certificate of a member must have one of them.",
-)
-@flag(
-    "--peer-cert-allowed-hostname",
-    default="",
-    show_default="any",
-    metavar="HOSTS",
-    help="Allowed host names: the certificate of a member must be valid for one of them.",
-)
-@flag(
-    "--peer-auto-tls",
-    cls=Flag,
-    default=False,
-    help="Create a self-signed certificate if --peer-cert-file is not given. A self-signed certificate "
-    "encrypts traffic, but does not prove the identity of a member.",
-)
-@flag(
-    "--peer-client-cert-file",
-    default="",
-    show_default="--peer-cert-file",
-    metavar="FILE",
-    help="Certificate for outgoing connections to other members.",
-)
-@flag(
-    "--peer-client-key-file",
-    default="",
-    show_default="--peer-key-file",
-    metavar="FILE",
-    help="Private key of --peer-client-cert-file.",
-)
-@flag(
-    "--tie-breaker",
-    default="",
-    show_default="none",
-    metavar="URL",
-    help="URL of the tie-breaker record outside the cluster: http(s)://HOST:2379,...[/KEY], s3://BUCKET/NAME "
-    "or file:///DIRECTORY. In a running cluster, `raftkv tie-breaker` changes this URL.",
-)
-@flag(
-    "--tie-breaker-wait",
-    default=0,
-    metavar="MS",
-    help="Time for which half of the members wait for the other half before they use the tie-breaker record.",
-)
-@flag(
-    "--tie-breaker-trusted-ca-file",
-    default="",
-    show_default="those of this host",
-    metavar="FILE",
-    help="CA certificates that verify the server of an https:// tie-breaker URL.",
-)
-@flag(
-    "--tie-breaker-cert-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Client certificate for the tie-breaker URL.",
-)
-@flag(
-    "--tie-breaker-key-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="Private key of --tie-breaker-cert-file.",
-)
-@flag(
-    "--tie-breaker-login-file",
-    default="",
-    show_default=False,
-    metavar="FILE",
-    help="File with the login for an http(s):// tie-breaker URL, as NAME:PASSWORD.",
 )
 @click.option(
     "--version",

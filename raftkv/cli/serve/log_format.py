@@ -15,16 +15,8 @@ from typing import Final
 
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
+from raftkv.serve_flags import LOG_LEVELS
 
-LOG_FORMATS: Final = ("console", "json")
-LOG_LEVELS = {
-    "debug": logging.DEBUG,
-    "info": logging.INFO,
-    "warn": logging.WARNING,
-    "error": logging.ERROR,
-    "panic": logging.CRITICAL,
-    "fatal": logging.CRITICAL,
-}
 LOG_STREAMS = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "systemd/journal": "stderr"}
 """Values of --log-outputs that are not file names, and the stream to which each of them writes. `systemd/journal`
 stands for stderr, which systemd writes to its journal.
@@ -34,7 +26,7 @@ _LEVELS: Final = {logging.WARNING: "warn", logging.CRITICAL: "fatal"}
 
 
 def log_formatter(log_format: str, name: str) -> logging.Formatter:
-    """Return the formatter for a log format in LOG_FORMATS, and for the member `name`."""
+    """Return the formatter of the member `name` for a value of --log-format."""
     if log_format == "json":
         return JsonFormatter(name)
     escaped = name.replace("%", "%%")
