@@ -140,7 +140,7 @@ class LazyGroup(_Shared, click.Group):
         """Define a subcommand in the module of its group. See `Lazy` and `command`."""
 
         def define(function: Callable[..., None]) -> CliCommand:
-            self.lazy[name] = Lazy(function.__module__.rpartition(".")[2], function.__name__, help_line, extra)
+            self.lazy[name] = Lazy(function.__module__.removeprefix("raftkv.cli."), function.__name__, help_line, extra)
             return command(name, arguments, **settings)(function)
 
         return define
