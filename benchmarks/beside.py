@@ -1,7 +1,5 @@
 """Measure the latency of a web application with and without a raftkv member on the same host.
 
-    python -m benchmarks.beside [--rate 500] [--connections 16] [--seconds 60]
-
 The application answers from memory, and does not use the store. The benchmark pauses and resumes the application's
 member (`raftkv.aio.member`) every two seconds, so that other work on this host affects both measurements in the same
 way. The cluster's two other members run on the same host, and increase the latency in both measurements.
@@ -11,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import json
 import shutil
 import signal
 import statistics
@@ -28,7 +25,7 @@ import click
 import uvloop
 
 from benchmarks import measure
-from benchmarks.systems import described, json_option, note, preamble
+from benchmarks.runner import Result, benchmark, fields, option
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.lab.cluster.process import ProcessRef
@@ -146,25 +143,17 @@ def row(name: str, found: list[float]) -> dict[str, Any]:
     }
 
 
-@click.command()
-@click.option("--rate", type=FiniteRange(1), default=500, show_default=True, help="Requests per second.")
-@click.option("--connections", type=click.IntRange(1), default=16, show_default=True)
-@click.option(
-    "--seconds",
-    type=FiniteRange(5),
-    default=60,
-    show_default=True,
-    help="Duration of the whole measurement, in seconds.",
-)
-@json_option
-def main(rate: float, connections: int, seconds: float, as_json: bool) -> None:
+@benchmark("beside")
+@option("--rate", type=FiniteRange(1), default=500, help="Requests per second.")
+@option("--connections", type=click.IntRange(1), default=16)
+@option("--seconds", type=FiniteRange(5), default=60, help="Duration of the whole measurement, in seconds.")
+def main(rate: float, connections: int, seconds: float) -> Result:
     """Measure a web application with and without a raftkv member on the same host.
 
     \b
     python -m benchmarks.beside
     python -m benchmarks.beside --rate 2000 --seconds 120
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"]) | {"load": f"{rate:g} requests/s on {connections} connections"}
     port = port_of(*hold_ports(1))
     hosts = ",".join(f"{address}:{port}" for address in ADDRESSES)
     directory = Path(tempfile.mkdtemp(dir=measure.scratch_directory()))
@@ -180,14 +169,13 @@ def main(rate: float, connections: int, seconds: float, as_json: bool) -> None:
         found = uvloop.run(latencies(port, Turns(member), rate=rate, connections=connections, seconds=seconds))
         cpu_s = measure.cpu_seconds(member.pid) - cpu_s
     shutil.rmtree(directory)
-    result["rows"] = [row("alone", found[False]), row("with a member", found[True])]
-    result["p99_ratio"] = round(result["rows"][1]["p99_ms"] / result["rows"][0]["p99_ms"], 3)
-    result["member_cpu_percent"] = round(100 * cpu_s / (seconds / 2), 1)
-    note(f"kept in {measure.keep('beside', result)}")
-    click.echo(json.dumps(result) if as_json else described(result))
-    if not as_json:
-        for one in (*result["rows"], {name: result[name] for name in ("p99_ratio", "member_cpu_percent")}):
-            click.echo("  ".join(f"{name} {value}" for name, value in one.items()))
+    alone, beside = rows = [row("alone", found[False]), row("with a member", found[True])]
+    cost = {
+        "p99_ratio": round(beside["p99_ms"] / alone["p99_ms"], 3),
+        "member_cpu_percent": round(100 * cpu_s / (seconds / 2), 1),
+    }
+    load = f"{rate:g} requests/s on {connections} connections"
+    return Result({"load": load, "rows": rows} | cost, [*map(fields, rows), fields(cost)])
 
 
 if __name__ == "__main__":

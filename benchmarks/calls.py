@@ -1,7 +1,5 @@
 """Measure the rate of every kind of call in etcd's API, on three nodes of raftkv and of etcd in turns.
 
-    python -m benchmarks.calls [--against etcd] [--call count --call range-100 …] [--seconds 2] [--repeats 3]
-
 h2load sends the same bytes to both systems. Before and after each run, the benchmark makes the same call once with a
 client that checks the response. The call `listing` reads 50,000 objects in pages of 500, like a Kubernetes API server,
 and its figure is the number of complete listings per second. With `--beside`, the benchmark instead measures the 99th
@@ -28,7 +26,8 @@ import click
 
 from benchmarks import measure
 from benchmarks.h2load import H2load, framed, parse_summary
-from benchmarks.systems import against_option, chosen, described, json_option, note, preamble, running, turns
+from benchmarks.runner import Result, against_option, benchmark, option
+from benchmarks.systems import note, running, turns
 from raftkv.cli.options import FiniteRange
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.grpc_status import CallEnded, NotConnected
@@ -259,61 +258,36 @@ def measure_beside(systems: Sequence[str], *, repeats: int, seconds: float) -> d
     }
 
 
-def report(result: dict[str, Any]) -> str:
+def table(what: str, rows: dict[str, dict[str, float]]) -> list[str]:
     """Return the result as a Markdown table."""
-    rows = result["rows"]
     systems = list(next(iter(rows.values())))
-    lines = [described(result), f"load: {result['load']}", ""]
-    lines += [f"| {result['what']} | {' | '.join(systems)} | ratio |"]
+    lines = [f"| {what} | {' | '.join(systems)} | ratio |"]
     lines += [f"|---|{'---:|' * (len(systems) + 1)}"]
     for name, row in rows.items():
         rates = " | ".join(f"{rate:,.0f}" if rate >= 100 else f"{rate:.2f}" for rate in row.values())
         ratio = f"{row['raftkv'] / row['etcd']:.2f}" if "etcd" in row else ""
         lines.append(f"| {name} | {rates} | {ratio} |")
-    return "\n".join(lines)
+    return lines
 
 
-@click.command()
+@benchmark("calls")
 @against_option
-@click.option(
+@option(
     "--call",
     "names",
     multiple=True,
     type=click.Choice([*CALLS, LISTING]),
     default=[*CALLS, LISTING],
-    help="Call to measure; you can repeat this flag.  [default: all calls]",
+    help="Call to measure; you can repeat this flag.",
+    show_default="all calls",
 )
-@click.option(
-    "--connections",
-    default="50x4",
-    show_default=True,
-    help="Number of h2load's connections, and of streams on each connection.",
-)
-@click.option(
-    "--seconds",
-    type=FiniteRange(0.5),
-    default=2,
-    show_default=True,
-    help="Duration of the measurement of each call, in seconds.",
-)
-@click.option(
-    "--repeats",
-    type=click.IntRange(1),
-    default=3,
-    show_default=True,
-    help="Number of runs of each call on each system.",
-)
-@click.option("--beside", is_flag=True, help="Measure puts while another program lists objects, instead of calls.")
-@json_option
+@option("--connections", default="50x4", help="Number of h2load's connections, and of streams on each connection.")
+@option("--seconds", type=FiniteRange(0.5), default=2, help="Duration of the measurement of each call, in seconds.")
+@option("--repeats", type=click.IntRange(1), default=3, help="Number of runs of each call on each system.")
+@option("--beside", is_flag=True, help="Measure puts while another program lists objects, instead of calls.")
 def main(
-    against: str | None,
-    names: Sequence[str],
-    connections: str,
-    seconds: float,
-    repeats: int,
-    beside: bool,
-    as_json: bool,
-) -> None:
+    systems: list[str], names: Sequence[str], connections: str, seconds: float, repeats: int, beside: bool
+) -> Result:
     """Measure the calls per second of every kind, on the leader of three nodes.
 
     \b
@@ -330,22 +304,16 @@ def main(
             return listings_per_s(endpoint, listed=LISTED)
         return calls_per_s(endpoint, name, connections=clients, streams=streams, seconds=seconds)
 
-    systems = chosen(against)
-    result = preamble(systems)
-    result["load"] = (
-        f"the leader of 3 nodes; medians of {repeats} runs of {seconds:g} s; {connections} connections x streams"
-    )
-    result["what"] = "99th percentile of puts, ms" if beside else "call, a second"
     try:
         if beside:
-            result["rows"] = measure_beside(systems, repeats=repeats, seconds=seconds)
+            rows = measure_beside(systems, repeats=repeats, seconds=seconds)
         else:
-            result["rows"] = measure_all(systems, names, repeats=repeats, measured=measured, listed=LISTED)
+            rows = measure_all(systems, names, repeats=repeats, measured=measured, listed=LISTED)
     except CallError as error:
         raise click.ClickException(str(error)) from None
-    path = measure.keep("calls", result)
-    print(json.dumps(result, indent=1) if as_json else report(result))
-    note(f"kept in {path}")
+    load = f"the leader of 3 nodes; medians of {repeats} runs of {seconds:g} s; {connections} connections x streams"
+    what = "99th percentile of puts, ms" if beside else "calls per second"
+    return Result({"load": load, "what": what, "rows": rows}, [f"load: {load}", "", *table(what, rows)])
 
 
 if __name__ == "__main__":

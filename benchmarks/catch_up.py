@@ -1,11 +1,7 @@
-"""Measure how long a node that was down needs to catch up with the other nodes, while writes continue.
-
-python -m benchmarks.catch_up [--writes 200000] [--writers 200] [--json]
-"""
+"""Measure how long a node that was down needs to catch up with the other nodes, while writes continue."""
 
 from __future__ import annotations
 
-import json
 import sys
 import time
 from collections.abc import Iterator
@@ -13,8 +9,8 @@ from contextlib import contextmanager
 
 import click
 
-from benchmarks import measure
-from benchmarks.systems import described, json_option, note, preamble, running
+from benchmarks.runner import Result, benchmark, option
+from benchmarks.systems import note, running
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.drill.traffic import Traffic
 
@@ -38,17 +34,10 @@ def behind(cluster: LocalCluster, name: str) -> int:
     return max(applied.values()) - applied[name] if name in applied else sys.maxsize
 
 
-@click.command()
-@click.option(
-    "--writes",
-    type=click.IntRange(1),
-    default=200_000,
-    show_default=True,
-    help="Number of writes that the stopped node misses.",
-)
-@click.option("--writers", type=click.IntRange(1), default=200, show_default=True, help="Number of concurrent callers.")
-@json_option
-def main(writes: int, writers: int, as_json: bool) -> None:
+@benchmark("catch-up")
+@option("--writes", type=click.IntRange(1), default=200_000, help="Number of writes that the stopped node misses.")
+@option("--writers", type=click.IntRange(1), default=200, help="Number of concurrent callers.")
+def main(writes: int, writers: int) -> Result:
     """Measure how long a killed follower needs to catch up after its restart, while writes continue.
 
     The exit status is 1 if an acknowledged write is lost.
@@ -57,7 +46,6 @@ def main(writes: int, writers: int, as_json: bool) -> None:
     python -m benchmarks.catch_up
     python -m benchmarks.catch_up --writes 1000000
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"]) | {"writes": writes}
     with running("raftkv") as cluster, traffic_on(cluster, writers) as traffic:
         follower = next(name for name in cluster.names if name != cluster.wait_for_leader())
         cluster.kill(follower)
@@ -75,19 +63,13 @@ def main(writes: int, writers: int, as_json: bool) -> None:
         rate = traffic.acknowledged_since(began) / seconds
         traffic.stop()
         verdict = traffic.read_back(deadline_s=READ_BACK_DEADLINE_S)
-    result |= {"seconds": round(seconds, 2), "rate": round(rate), "acknowledged": verdict.acknowledged}
-    result |= {"lost": len(verdict.lost)}
-    path = measure.keep("catch-up", result)
-    if as_json:
-        print(json.dumps(result, indent=1))
-    else:
-        print(described(result))
-        print(
-            f"{follower} missed {writes:,} writes; {seconds:.2f} s after its start it had them, at {rate:,.0f} puts/s"
-        )
-        print(f"{verdict.acknowledged:,} acknowledged, {len(verdict.lost)} lost")
-    note(f"kept in {path}")
-    raise SystemExit(0 if verdict.good else 1)
+    figures = {"writes": writes, "seconds": round(seconds, 2), "rate": round(rate)}
+    figures |= {"acknowledged": verdict.acknowledged, "lost": len(verdict.lost)}
+    lines = [
+        f"{follower} missed {writes:,} writes, and had them {seconds:.2f} s after its start, at {rate:,.0f} puts/s",
+        f"{verdict.acknowledged:,} acknowledged, {len(verdict.lost)} lost",
+    ]
+    return Result(figures, lines, verdict.good)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,5 @@
 """Measure the longest time without an acknowledged write when the leader of three nodes fails, for each kind of fault.
 
-    python -m benchmarks.failover [--against etcd] [--fault kill --fault sigstop …] [--rounds 20] [--load idle]
-
 One client of etcd makes one put after the other, with a timeout of 200 ms. This client tries the leader's endpoint
 first, and the next endpoint after a failure. raftkv and etcd get the same requests and the same faults, round by round
 in one run. The outage of a round is the longest time between two acknowledgements while the fault lasts. Each round
@@ -12,12 +10,12 @@ nodes and the disk share this host, so compare only figures of the same run.
 from __future__ import annotations
 
 import asyncio
-import json
 import statistics
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import Any
 
 import click
@@ -29,7 +27,8 @@ from benchmarks.failover_faults import FAULTS, Fault
 from benchmarks.failover_load import BackgroundLoad, full_rate
 from benchmarks.failover_plot import plot
 from benchmarks.failover_systems import System
-from benchmarks.systems import against_option, chosen, described, json_option, note, preamble
+from benchmarks.runner import Result, against_option, benchmark, option
+from benchmarks.systems import note
 from raftkv.lab.drill.measuring import longest_outage
 from raftkv.lab.drill.writer import Writer
 
@@ -214,17 +213,15 @@ def summary(rounds: Sequence[Round]) -> list[dict[str, Any]]:
     return rows
 
 
-def report(result: dict[str, Any]) -> str:
-    """Format the result of the benchmark as text."""
+def table(rows: Sequence[dict[str, Any]]) -> list[str]:
     lines = [
-        described(result),
         "the longest time without an acknowledged write, ms; one put in flight, 200 ms each, endpoints in turn",
         "",
         _table_line(
             ("load", "fault on the leader", "system", "rounds", "median", "max", "healing", "terms", "failed", "lost")
         ),
     ]
-    for row in result["summary"]:
+    for row in rows:
         stuck = f"   {row['stuck']} without a write until healed" if row["stuck"] else ""
         again = f"   {row['healing_elections']} with an election after healing" if row["healing_elections"] else ""
         cells = (
@@ -240,7 +237,7 @@ def report(result: dict[str, Any]) -> str:
             row["lost"],
         )
         lines.append(_table_line(cells) + stuck + again)
-    return "\n".join(lines)
+    return lines
 
 
 def _table_line(cells: Sequence[object]) -> str:
@@ -260,56 +257,46 @@ def possible(faults: Sequence[str]) -> list[str]:
     return found
 
 
-@click.command()
+@benchmark("failover")
 @against_option
-@click.option(
+@option(
     "--fault",
     "faults",
     multiple=True,
     type=click.Choice(list(FAULTS)),
     help="Fault to inject; you can repeat this flag.  [default: all faults]",
 )
-@click.option(
-    "--rounds",
-    type=click.IntRange(1),
-    default=5,
-    show_default=True,
-    help="Number of rounds of each fault; use 20 for published figures.",
+@option(
+    "--rounds", type=click.IntRange(1), default=5, help="Number of rounds of each fault; use 20 for published figures."
 )
-@click.option(
+@option(
     "--load",
     "loads",
     multiple=True,
     type=click.Choice(["idle", "half"]),
     help="Background load; you can repeat this flag.  [default: both]",
 )
-@json_option
-def main(against: str | None, faults: tuple[str, ...], rounds: int, loads: tuple[str, ...], as_json: bool) -> None:
+def main(systems: list[str], faults: tuple[str, ...], rounds: int, loads: tuple[str, ...]) -> Result:
     """Measure the longest time without an acknowledged write, for each fault of the leader.
 
     \b
     python -m benchmarks.failover --fault kill --fault sigstop --load idle
     python -m benchmarks.failover --against etcd --rounds 20
     """  # noqa: D301 - click reads the \b
-    names_of_systems = chosen(against)
     names = possible(faults or list(FAULTS))
-    result: dict[str, Any] = preamble(names_of_systems)
     found: list[Round] = []
     for own_disks in (False, True):
         these = [fault for fault in names if FAULTS[fault].own_disks is own_disks]
         if these:
             with ExitStack() as stack:
-                systems = []
-                for name in names_of_systems:
+                started = []
+                for name in systems:
                     note(f"{name}: starting 3 nodes{', each with a disk of its own' if own_disks else ''}")
-                    systems.append(stack.enter_context(System(name, own_disks=own_disks)))
-                found += measure_all(systems, loads or ("idle", "half"), these, rounds)
-    result["summary"] = summary(found)
-    result["rounds"] = [asdict(round_) for round_ in found]
-    path = measure.keep("failover", result)
-    plot(result["rounds"], {name: fault.title for name, fault in FAULTS.items()}, path.with_suffix(".svg"))
-    print(json.dumps(result, indent=1) if as_json else report(result))
-    note(f"kept in {path}, with a picture beside it")
+                    started.append(stack.enter_context(System(name, own_disks=own_disks)))
+                found += measure_all(started, loads or ("idle", "half"), these, rounds)
+    rows, played = summary(found), [asdict(round_) for round_ in found]
+    chart = partial(plot, played, {name: fault.title for name, fault in FAULTS.items()})
+    return Result({"summary": rows, "rounds": played}, table(rows), chart=chart)
 
 
 if __name__ == "__main__":

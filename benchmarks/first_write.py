@@ -1,8 +1,6 @@
 """Measure the time from `pip install` to the first replicated write on three hosts that run the same three lines of
 Python.
 
-    python -m benchmarks.first_write
-
 The benchmark builds a wheel, installs it in a new virtual environment, and runs the program in three network
 namespaces. The three hosts share one installation, because real hosts would run `pip install` at the same time. The
 benchmark needs root and a package index.
@@ -10,7 +8,6 @@ benchmark needs root and a package index.
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 import tempfile
@@ -18,13 +15,11 @@ import time
 import venv
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
-
-import click
 
 from benchmarks import measure
 from benchmarks.hosts import hosts
-from benchmarks.systems import described, json_option, note, preamble
+from benchmarks.runner import Result, benchmark, fields
+from benchmarks.systems import note
 
 HOSTS = 3
 PROGRAM = """
@@ -57,16 +52,14 @@ def first_writes(python: str, scratch: Path, clock: Callable[[], float]) -> list
     return times
 
 
-@click.command()
-@json_option
-def main(as_json: bool) -> None:
+@benchmark("first_write")
+def main() -> Result:
     """Measure the time from `pip install` to the first replicated write on three hosts.
 
     \b
     python -m benchmarks.first_write
     python -m benchmarks.first_write --json
     """  # noqa: D301 - click reads the \b
-    result: dict[str, Any] = preamble(["raftkv"])
     with tempfile.TemporaryDirectory(dir=measure.scratch_directory(), ignore_cleanup_errors=True) as scratch:
         wheels = Path(scratch).absolute() / "wheels"
         build = ["-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--wheel-dir", str(wheels), "."]
@@ -81,15 +74,9 @@ def main(as_json: bool) -> None:
         note(f"installed after {installed_s:.1f} s")
         times = first_writes(python, Path(scratch), lambda: time.monotonic() - begin)
 
-    result |= {
-        "installed_s": round(installed_s, 1),
-        "first_write_s": round(min(times), 1),
-        "last_s": round(max(times), 1),
-    }
-    note(f"kept in {measure.keep('first_write', result)}")
-    click.echo(json.dumps(result) if as_json else described(result))
-    if not as_json:
-        click.echo("  ".join(f"{name} {result[name]}" for name in ("installed_s", "first_write_s", "last_s")))
+    seconds = {"installed_s": installed_s, "first_write_s": min(times), "last_s": max(times)}
+    figures = {name: round(value, 1) for name, value in seconds.items()}
+    return Result(figures, [fields(figures)])
 
 
 if __name__ == "__main__":

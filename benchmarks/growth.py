@@ -1,8 +1,6 @@
 """Measure how latency, memory, disk space and the start of a node change with the number of keys, on raftkv and etcd in
 turns.
 
-    python -m benchmarks.growth [--against etcd] [--keys 10000,100000,1000000] [--seconds 5] [--repeats 1]
-
 Three new nodes are filled to each size, one size after the other, with values of 256 bytes. At each size, the benchmark
 measures puts and linearizable gets of one caller and of 64 callers, and the memory and disk space of every node. Then
 the benchmark stops a follower once with SIGTERM and once with SIGKILL, starts it again, and measures the time until it
@@ -12,13 +10,11 @@ etcd. Compare the figures for each number of keys with the figures for the small
 
 from __future__ import annotations
 
-import json
 import shutil
 import statistics
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
-from pathlib import Path
 from typing import Any
 
 import click
@@ -26,18 +22,8 @@ import uvloop
 
 from benchmarks import measure
 from benchmarks.load import Load, compact_cluster, fill_cluster, load_cluster
-from benchmarks.plots import COLOURS, Line, lines, panels, save
-from benchmarks.systems import (
-    against_option,
-    chosen,
-    described,
-    json_option,
-    note,
-    numbers,
-    preamble,
-    running,
-    turns,
-)
+from benchmarks.runner import Result, against_option, benchmark, numbers, option
+from benchmarks.systems import note, running, turns
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
@@ -184,39 +170,6 @@ def size_line(system: str, row: dict[str, Any]) -> str:
     )
 
 
-def plot(rows: Sequence[dict[str, Any]], path: Path) -> Path:
-    """Draw latency, memory, disk space and start time for each number of keys."""
-    figure, axes = panels(5, height=2.2)
-    series: list[list[Line]] = [[], [], [], [], []]
-    for system in dict.fromkeys(row["system"] for row in rows):
-        mine = [row for row in rows if row["system"] == system]
-        keys, colour = [row["keys"] for row in mine], COLOURS[system]
-
-        def line(name: str, y: list[float], *, dashed: bool = False, of: str = system) -> Line:
-            return Line(name=f"{of}, {name}", x=keys, y=y, colour=colour, dashed=dashed)  # noqa: B023 - drawn at once
-
-        for number, operation in enumerate(OPERATIONS):
-            for callers in CALLERS:
-                y = [row["latency"][f"{operation} {callers}"]["p50_ms"] for row in mine]
-                series[number].append(line(f"callers: {callers}", y, dashed=callers > 1))
-        for place, solid, dashed in ((2, "private_mib", "mapped_mib"), (3, "disk_mib", "log_mib")):
-            for name in (solid, dashed):
-                y = [row["nodes"][0][name] for row in mine]
-                series[place].append(line(name.removesuffix("_mib"), y, dashed=name == dashed))
-        for how in mine[0]["start_s"]:
-            series[4].append(line(how, [row["start_s"][how] for row in mine], dashed=how.endswith("SIGKILL")))
-    titles = (
-        "put, median",
-        "get, median",
-        "memory of the largest node",
-        "disk of the largest node",
-        "start of a follower",
-    )
-    for axis, title, found, unit in zip(axes, titles, series, ("ms", "ms", "MiB", "MiB", "s"), strict=True):
-        lines(axis, title, found, x="keys", y=unit, log_x=True)
-    return save(figure, path)
-
-
 def check_disk(keys: int) -> None:
     """Check that the disk has enough free space for three nodes with this number of keys.
 
@@ -230,20 +183,18 @@ def check_disk(keys: int) -> None:
         )
 
 
-@click.command()
+@benchmark("growth")
 @against_option
-@click.option(
+@option(
     "--keys",
     "sizes",
     callback=numbers,
     default="10000,100000,1000000",
-    show_default=True,
     help="Numbers of keys to measure, one after the other.",
 )
-@click.option("--seconds", type=FiniteRange(1), default=5, show_default=True, help="Duration of each load, in seconds.")
-@click.option("--repeats", type=click.IntRange(1), default=1, show_default=True, help="Number of runs on each system.")
-@json_option
-def main(against: str | None, sizes: list[int], seconds: float, repeats: int, as_json: bool) -> None:
+@option("--seconds", type=FiniteRange(1), default=5, help="Duration of each load, in seconds.")
+@option("--repeats", type=click.IntRange(1), default=1, help="Number of runs on each system.")
+def main(systems: list[str], sizes: list[int], seconds: float, repeats: int) -> Result:
     """Measure latency, memory, disk and start-up at growing numbers of keys of 256 bytes.
 
     The exit status is 1 if raftkv had an error or an election.
@@ -253,27 +204,19 @@ def main(against: str | None, sizes: list[int], seconds: float, repeats: int, as
     python -m benchmarks.growth --against etcd --repeats 3
     python -m benchmarks.growth --keys 10000,10000000        10 million keys: 45 GB of disk
     """  # noqa: D301 - click reads the \b
-    systems = chosen(against)
     sizes = sorted(set(sizes))
     check_disk(sizes[-1])
-    result = preamble(systems)
     runs: dict[str, list[list[dict[str, Any]]]] = {system: [] for system in systems}
     for _, system in turns(systems, repeats):
         runs[system].append(measure_system(system, sizes, seconds))
     rows = [row for system in systems for row in summary(system, runs[system])]
-    result |= {"rows": rows, "ratios": ratios(rows), "runs": runs}
-    path = measure.keep("growth", result)
-    plot(rows, path.with_suffix(".svg"))
-    if as_json:
-        print(json.dumps(result, indent=1))
-    else:
-        print(described(result), "", *(size_line(row["system"], row) for row in rows), sep="\n")
-        if result["ratios"]:
-            print(f"\nmedian latency at {sizes[-1]:,} keys over that at {sizes[0]:,}:")
-        for load, ratio in result["ratios"].items():
-            print(f"  {load + ' callers':<28} {ratio:>5.2f}")
-    note(f"kept in {path}, with a picture beside it")
-    raise SystemExit(any(row["errors"] or row["elections"] for row in rows if row["system"] == "raftkv"))
+    found = ratios(rows)
+    lines = ["", *(size_line(row["system"], row) for row in rows)]
+    if found:
+        lines += ["", f"median latency at {sizes[-1]:,} keys over that at {sizes[0]:,}:"]
+        lines += [f"  {load + ' callers':<28} {ratio:>5.2f}" for load, ratio in found.items()]
+    is_good = not any(row["errors"] or row["elections"] for row in rows if row["system"] == "raftkv")
+    return Result({"rows": rows, "ratios": found, "runs": runs}, lines, is_good)
 
 
 if __name__ == "__main__":

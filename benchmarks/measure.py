@@ -4,7 +4,6 @@ because it reads /proc.
 
 from __future__ import annotations
 
-import json
 import os
 import platform
 import time
@@ -15,7 +14,6 @@ from typing import Any
 
 from raftkv.lab.cluster import LocalCluster, probe
 
-RESULTS = Path(__file__).parent / "results"
 SCRATCH = Path(".raftkv")
 MIB = 1024 * 1024
 QUIET_S, QUIET_SHARE = 0.5, 0.1
@@ -180,6 +178,7 @@ def allocated_bytes(path: Path) -> int:
 
 def machine() -> dict[str, Any]:
     """Return the properties of the host that affect the figures."""
+    SCRATCH.mkdir(exist_ok=True)
     model = next(
         (line.partition(":")[2].strip() for line in _lines("/proc/cpuinfo") if line.startswith("model name")),
         platform.machine(),
@@ -211,14 +210,6 @@ def fdatasync_ms(directory: Path, *, times: int = 200) -> float:
         os.close(descriptor)
         path.unlink()
     return round(sorted(taken)[len(taken) // 2] * 1000, 3)
-
-
-def keep(name: str, result: Mapping[str, Any]) -> Path:
-    """Write a result to a file in benchmarks/results whose name contains the current time."""
-    RESULTS.mkdir(exist_ok=True)
-    path = RESULTS / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}.json"
-    path.write_text(json.dumps(result, indent=1, default=asdict) + "\n")
-    return path
 
 
 def node_line(node: NodeFigures | Mapping[str, Any]) -> str:

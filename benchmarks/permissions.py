@@ -1,8 +1,6 @@
 """Measure the cost of permission checks: the same load with authentication off and on, in turns, on the same three
 nodes.
 
-    python -m benchmarks.permissions [--roles 100] [--ranges 10] [--operation put …] [--callers 1000] [--repeats 4]
-
 While authentication is on, the user of the load has all of the roles. Each role has permissions for as many separate
 ranges as `--ranges` says. All ranges together contain the keys of the load, which are chosen at random.
 """
@@ -10,7 +8,6 @@ ranges as `--ranges` says. All ranges together contain the keys of the load, whi
 from __future__ import annotations
 
 import itertools
-import json
 import statistics
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -24,8 +21,9 @@ import uvloop
 
 from benchmarks import measure
 from benchmarks.load import KEYS, Load, Seen, compact_cluster, fill_cluster, load_cluster
+from benchmarks.runner import Result, benchmark, fields, option
 from benchmarks.stores import key_of
-from benchmarks.systems import described, json_option, note, preamble, running
+from benchmarks.systems import note, running
 from raftkv.cli.options import FiniteRange
 from raftkv.client.transport.login import Login
 from raftkv.lab.cluster import LocalCluster
@@ -119,35 +117,21 @@ def row(operation: str, client: str, runs: dict[bool, list[Run]]) -> dict[str, A
     }
 
 
-@click.command()
-@click.option(
-    "--roles", type=click.IntRange(1, 1000), default=100, show_default=True, help="Number of roles of the user."
-)
-@click.option(
-    "--ranges", type=click.IntRange(1, 50), default=10, show_default=True, help="Number of key ranges in each role."
-)
-@click.option(
-    "--operation", "operations", multiple=True, type=click.Choice(["put", "get"]), default=["put"], show_default=True
-)
-@click.option(
+@benchmark("permissions")
+@option("--roles", type=click.IntRange(1, 1000), default=100, help="Number of roles of the user.")
+@option("--ranges", type=click.IntRange(1, 50), default=10, help="Number of key ranges in each role.")
+@option("--operation", "operations", multiple=True, type=click.Choice(["put", "get"]), default=["put"])
+@option(
     "--client",
     "clients",
     multiple=True,
     type=click.Choice(["client", "grpc"]),
     default=["client"],
-    show_default=True,
     help="Client to use: raftkv's own client, or a plain grpc.aio client.",
 )
-@click.option("--callers", type=click.IntRange(1), default=1000, show_default=True)
-@click.option("--seconds", type=FiniteRange(1), default=5, show_default=True, help="Duration of each run, in seconds.")
-@click.option(
-    "--repeats",
-    type=click.IntRange(1),
-    default=4,
-    show_default=True,
-    help="Number of runs, with authentication off, on, on and off.",
-)
-@json_option
+@option("--callers", type=click.IntRange(1), default=1000)
+@option("--seconds", type=FiniteRange(1), default=5, help="Duration of each run, in seconds.")
+@option("--repeats", type=click.IntRange(1), default=4, help="Number of runs, with authentication off, on, on and off.")
 def main(
     roles: int,
     ranges: int,
@@ -156,15 +140,14 @@ def main(
     callers: int,
     seconds: float,
     repeats: int,
-    as_json: bool,
-) -> None:
+) -> Result:
     """Measure what permissions cost. The exit status is 1 if there was an error.
 
     \b
     python -m benchmarks.permissions
     python -m benchmarks.permissions --operation get --roles 10
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"]) | {"load": f"{callers} callers, {roles} roles with {ranges} ranges each", "rows": []}
+    rows = []
     with running("raftkv") as cluster:
         endpoints = measure.endpoints_leader_first(cluster)
         uvloop.run(fill_cluster(endpoints, KEYS))
@@ -185,13 +168,9 @@ def main(
                         f"{last.cpu_us:.1f} µs of the nodes"
                     )
                     uvloop.run(compact_cluster(endpoints))
-                result["rows"].append(row(operation, client, runs))
-    note(f"kept in {measure.keep('permissions', result)}")
-    click.echo(json.dumps(result) if as_json else described(result))
-    if not as_json:
-        for one in result["rows"]:
-            click.echo("  ".join(f"{name} {value}" for name, value in one.items()))
-    raise SystemExit(int(any(one["errors"] for one in result["rows"])))
+                rows.append(row(operation, client, runs))
+    about = f"{callers} callers, {roles} roles with {ranges} ranges each"
+    return Result({"load": about, "rows": rows}, [*map(fields, rows)], not any(one["errors"] for one in rows))
 
 
 if __name__ == "__main__":

@@ -1,8 +1,6 @@
 """Compare ways to read a long range, as a stream (`RangeStream`) and in pages, by their time and by the leader's
 memory.
 
-    python -m benchmarks.ranges [--keys 1000000] [--repeats 3]
-
 Three new nodes get the keys, with values of 1 KB. Another program then reads all keys from the leader, in each of the
 compared ways. In the results, `client` means raftkv's Python client, and `slow` means a stream whose reader
 pauses after each message. The memory in the results is the largest increase of the leader's private memory during the
@@ -11,7 +9,6 @@ read.
 
 from __future__ import annotations
 
-import json
 import statistics
 import threading
 import time
@@ -20,11 +17,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import Any, Final
 
-import click
-
 import raftkv
 from benchmarks import measure
-from benchmarks.systems import described, json_option, note, preamble, running
+from benchmarks.runner import Result, benchmark, option
+from benchmarks.systems import note, running
 from raftkv.net.blocking_channel import Channel
 from raftkv.pb import paths, rpc_pb2
 
@@ -144,11 +140,10 @@ def measure_ways(endpoint: str, pid: int, keys: int, repeats: int) -> list[dict[
     ]
 
 
-@click.command()
-@click.option("--keys", default=1_000_000, show_default=True)
-@click.option("--repeats", default=3, show_default=True)
-@json_option
-def main(keys: int, repeats: int, as_json: bool) -> None:
+@benchmark("ranges")
+@option("--keys", default=1_000_000)
+@option("--repeats", default=3)
+def main(keys: int, repeats: int) -> Result:
     """Measure the time and the memory for reading a long range, as a stream and in pages. In the results, `client` is
     raftkv's Python client, and `slow` is a stream whose reader pauses after each message.
 
@@ -156,7 +151,6 @@ def main(keys: int, repeats: int, as_json: bool) -> None:
     python -m benchmarks.ranges
     python -m benchmarks.ranges --keys 100000 --repeats 1
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"])
     with running("raftkv") as cluster:
         leader = cluster.wait_for_leader()
         endpoint, pid = cluster.endpoints[leader], cluster.pid(leader)
@@ -164,17 +158,12 @@ def main(keys: int, repeats: int, as_json: bool) -> None:
         began = time.monotonic()
         fill(endpoint, keys)
         note(f"{keys:,} keys put in {time.monotonic() - began:.0f} s")
-        result |= {"keys": keys, "rows": measure_ways(endpoint, pid, keys, repeats)}
-    measure.keep("ranges", result)
-    if as_json:
-        click.echo(json.dumps(result))
-        return
-    click.echo(described(result))
-    for row in result["rows"]:
-        click.echo(f"{row['way']:>16}  {row['seconds']:8.2f} s  {row['memory_mib']:8.1f} MiB")
-    stream = result["rows"][0]
-    if stream["memory_mib"] > MEMORY_MAX_MIB:
-        raise click.ClickException(f"a stream took {stream['memory_mib']} MiB of memory; allowed: {MEMORY_MAX_MIB:.0f}")
+        rows = measure_ways(endpoint, pid, keys, repeats)
+    lines = [f"{row['way']:>16}  {row['seconds']:8.2f} s  {row['memory_mib']:8.1f} MiB" for row in rows]
+    is_good = rows[0]["memory_mib"] <= MEMORY_MAX_MIB
+    if not is_good:
+        lines.append(f"a stream took {rows[0]['memory_mib']} MiB of memory; allowed: {MEMORY_MAX_MIB:.0f}")
+    return Result({"keys": keys, "rows": rows}, lines, is_good)
 
 
 if __name__ == "__main__":

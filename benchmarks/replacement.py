@@ -1,7 +1,5 @@
 """Measure how fast spares replace lost voters, and check that no acknowledged write is lost.
 
-    python -m benchmarks.replacement [--rounds 100] [--seed 1] [--keys 100000]
-
 Three of five members vote. First, the benchmark kills one voter under load and deletes its data, with `--replace-after
 10s`. The benchmark measures the time until the cluster can survive another failure, and proves this by killing another
 voter. After that, each round kills one or two members at random, sometimes deletes their data, and starts them again.
@@ -13,7 +11,6 @@ from __future__ import annotations
 import json
 import random
 import shutil
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -25,7 +22,8 @@ import click
 
 import raftkv
 from benchmarks import measure
-from benchmarks.systems import described, json_option, note, preamble
+from benchmarks.runner import Result, benchmark, option
+from benchmarks.systems import note
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
@@ -215,34 +213,20 @@ def many_losses(rounds: int, seed: int) -> dict[str, Any]:
         }
 
 
-@click.command()
-@click.option(
-    "--rounds",
-    type=click.IntRange(0),
-    default=10,
-    show_default=True,
-    help="Number of rounds; use 100 for published figures.",
-)
-@click.option("--seed", default=1, show_default=True, help="Seed for the random choice of the members to kill.")
-@click.option(
-    "--keys", default=100_000, show_default=True, help="Number of keys in the store before the first member is killed."
-)
-@json_option
-def main(rounds: int, seed: int, keys: int, as_json: bool) -> None:
+@benchmark("replacement")
+@option("--rounds", type=click.IntRange(0), default=10, help="Number of rounds; use 100 for published figures.")
+@option("--seed", default=1, help="Seed for the random choice of the members to kill.")
+@option("--keys", default=100_000, help="Number of keys in the store before the first member is killed.")
+def main(rounds: int, seed: int, keys: int) -> Result:
     """Measure how fast spares replace lost voters, and look for lost writes.
 
     \b
     python -m benchmarks.replacement --rounds 5
     python -m benchmarks.replacement --rounds 100 --seed 2
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"])
-    result |= {"one_loss": one_loss(keys), "many_losses": many_losses(rounds, seed)}
-    path = measure.keep("replacement", result)
-    shown = {name: result[name] for name in ("one_loss", "many_losses")}
-    print(json.dumps(result, indent=1) if as_json else f"{described(result)}\n{json.dumps(shown, indent=1)}")
-    note(f"kept in {path}")
-    many = result["many_losses"]
-    sys.exit(1 if result["one_loss"]["lost"] or many["lost"] or many["complaints"] else 0)
+    one, many = one_loss(keys), many_losses(rounds, seed)
+    figures = {"one_loss": one, "many_losses": many}
+    return Result(figures, [json.dumps(figures, indent=1)], not (one["lost"] or many["lost"] or many["complaints"]))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,5 @@
 """Check that memory, files and latency of three nodes stay constant during a long run with a constant load.
 
-    python -m benchmarks.soak [--minutes 30] [--load 0.7] [--callers 256] [--every 5] [--json]
-
 First, the benchmark measures the maximum rate. Then the callers make puts at a fixed share of the maximum rate. Every
 few seconds, the benchmark compacts the history and takes a sample. No figure may rise in the second half of the samples
 (`benchmarks.flatness`).
@@ -10,10 +8,10 @@ few seconds, the benchmark compacts the history and takes a sample. No figure ma
 from __future__ import annotations
 
 import asyncio
-import json
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,8 +22,9 @@ from benchmarks import measure, sampling
 from benchmarks.flatness import Verdict, judge
 from benchmarks.load import KEYS, Load, Run, fill_cluster, run_load
 from benchmarks.plots import SERIES, Line, lines, panels, save
+from benchmarks.runner import Result, benchmark, option
 from benchmarks.stores import FAILURES, OwnStore, failure_text
-from benchmarks.systems import COMMANDS, described, json_option, note, preamble, running
+from benchmarks.systems import COMMANDS, note, running
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
@@ -155,41 +154,30 @@ def plot(samples: Sequence[dict[str, Any]], path: Path) -> Path:
     return save(figure, path)
 
 
-@click.command()
-@click.option(
-    "--minutes",
-    type=FiniteRange(min=0.1),
-    default=30,
-    show_default=True,
-    help="Duration of the constant load, in minutes.",
-)
-@click.option(
+@benchmark("soak")
+@option("--minutes", type=FiniteRange(min=0.1), default=30, help="Duration of the constant load, in minutes.")
+@option(
     "--load",
     "share",
     type=FiniteRange(min=0, max=1, min_open=True),
     default=0.7,
-    show_default=True,
     help="Load as a share of the maximum rate, which is measured first. With 1, the rate has no limit.",
 )
-@click.option(
-    "--callers", type=click.IntRange(1), default=1000, show_default=True, help="Number of concurrent callers."
+@option("--callers", type=click.IntRange(1), default=1000, help="Number of concurrent callers.")
+@option("--operation", type=click.Choice(["put", "mixed"]), default="put")
+@option("--every", type=FiniteRange(0.5), default=5, help="Seconds between samples.")
+@option("--compact-every", type=FiniteRange(0.5), default=10, help="Seconds between compactions.")
+@option(
+    "--calibrate", type=FiniteRange(1), default=60, help="Duration of the measurement of the maximum rate, in seconds."
 )
-@click.option("--operation", type=click.Choice(["put", "mixed"]), default="put", show_default=True)
-@click.option("--every", type=FiniteRange(0.5), default=5, show_default=True, help="Seconds between samples.")
-@click.option(
-    "--compact-every", type=FiniteRange(0.5), default=10, show_default=True, help="Seconds between compactions."
+@option(
+    "--system",
+    "systems",
+    callback=lambda _ctx, _parameter, name: [name],
+    type=click.Choice(list(COMMANDS)),
+    default="raftkv",
+    help="System to measure.",
 )
-@click.option(
-    "--calibrate",
-    type=FiniteRange(1),
-    default=60,
-    show_default=True,
-    help="Duration of the measurement of the maximum rate, in seconds.",
-)
-@click.option(
-    "--system", type=click.Choice(list(COMMANDS)), default="raftkv", show_default=True, help="System to measure."
-)
-@json_option
 def main(
     minutes: float,
     share: float,
@@ -198,9 +186,8 @@ def main(
     every: float,
     compact_every: float,
     calibrate: float,
-    system: str,
-    as_json: bool,
-) -> None:
+    systems: list[str],
+) -> Result:
     """Put a load on three nodes for a long time, and check that memory, files and latency stay constant. The exit
     status is 1 if one of these figures grows, or if there was an election, an error or a lost write.
 
@@ -219,7 +206,8 @@ def main(
         compact_every_s=compact_every,
         calibrate_s=calibrate,
     )
-    result = preamble([system]) | {"system": system, "plan": asdict(plan)}
+    (system,) = systems
+    result: dict[str, Any] = {"system": system, "plan": asdict(plan)}
     with running(system) as cluster:
         result |= uvloop.run(soak(cluster, measure.endpoints_leader_first(cluster), plan))
     verdicts = judge_all(result["samples"])
@@ -232,18 +220,14 @@ def main(
         and not (elections or errors or result["missing_revisions"])
     )
     result |= {"verdicts": [asdict(verdict) | {"flat": verdict.flat} for verdict in verdicts], "good": good}
-    path = measure.keep("soak", result)
-    plot(result["samples"], path.with_suffix(".svg"))
-    if as_json:
-        print(json.dumps(result, indent=1))
-    else:
-        print(described(result), *verdicts, sep="\n")
-        short = "" if kept_up else f", NOT the {result['rate']:,}/s asked for"
-        print(f"rate {result['reached']:,}/s{short}")
-        print(f"elections {elections}   errors {errors}   missing revisions {result['missing_revisions']}")
-        print("GOOD" if good else "NOT GOOD")
-    note(f"kept in {path}, with a picture beside it")
-    raise SystemExit(not good)
+    short = "" if kept_up else f", NOT the {result['rate']:,}/s asked for"
+    text = [
+        *map(str, verdicts),
+        f"rate {result['reached']:,}/s{short}",
+        f"elections {elections}   errors {errors}   missing revisions {result['missing_revisions']}",
+        "GOOD" if good else "NOT GOOD",
+    ]
+    return Result(result, text, good, partial(plot, result["samples"]))
 
 
 if __name__ == "__main__":

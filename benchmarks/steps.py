@@ -1,7 +1,5 @@
 """Measure the longest time for which one step blocks a node, while clients use the node as much as its limits allow.
 
-    python -m benchmarks.steps [--scale 0.1] [--limit-ms 50]
-
 Each scenario runs on one node that measures its steps (`benchmarks.measured_node`). Other requests and the heartbeats
 of a leader wait during a long step.
 """
@@ -28,7 +26,8 @@ import raftkv
 from benchmarks import measure
 from benchmarks.measured_node import MARK
 from benchmarks.permissions import PASSWORD, Auth
-from benchmarks.systems import QUOTA_BYTES, described, json_option, note, preamble
+from benchmarks.runner import Result, benchmark, option
+from benchmarks.systems import QUOTA_BYTES, note
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import auth_pb2, lock_pb2, rpc_pb2, store_pb2
@@ -281,37 +280,29 @@ def longest(node: Node, scenario: Callable[[Node], Iterator[str]]) -> Iterator[d
         yield {"what": what} | steps
 
 
-@click.command()
-@click.option(
+@benchmark("steps")
+@option(
     "--scenario",
     "names",
     multiple=True,
     type=click.Choice(list(SCENARIOS)),
     help="Scenario to run; you can repeat this flag.  [default: all]",
 )
-@click.option(
+@option(
     "--scale",
     type=FiniteRange(0.001, 10),
     default=1.0,
-    show_default=True,
     help="Factor for the number of keys, watches and clients in all scenarios.",
 )
-@click.option(
-    "--limit-ms",
-    type=FiniteRange(1),
-    default=50.0,
-    show_default=True,
-    help="Maximum duration of one step, in milliseconds.",
-)
-@json_option
-def main(names: tuple[str, ...], scale: float, limit_ms: float, as_json: bool) -> None:
+@option("--limit-ms", type=FiniteRange(1), default=50.0, help="Maximum duration of one step, in milliseconds.")
+def main(names: tuple[str, ...], scale: float, limit_ms: float) -> Result:
     """Measure the longest steps of a node. The exit status is 1 if a step exceeds the limit.
 
     \b
     python -m benchmarks.steps
     python -m benchmarks.steps --scenario ranges --scale 0.1
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"]) | {"limit_ms": limit_ms, "scale": scale, "rows": []}
+    rows: list[dict[str, Any]] = []
     command = [sys.executable, "-m", "benchmarks.measured_node", "serve"]
     flags = ["--quota-backend-bytes", str(QUOTA_BYTES)]
     parent = measure.scratch_directory()
@@ -321,19 +312,14 @@ def main(names: tuple[str, ...], scale: float, limit_ms: float, as_json: bool) -
         with raftkv.connect(endpoint) as kv, grpc.insecure_channel(endpoint) as channel:
             node = Node(cluster, kv, channel, scale)
             for name in names or SCENARIOS:
-                result["rows"] += longest(node, SCENARIOS[name])
-    note(f"kept in {measure.keep('steps', result)}")
+                rows += longest(node, SCENARIOS[name])
     too_long = [
-        row for row in result["rows"] if max(row[name]["ms"] for name in ("event loop", "apply thread")) > limit_ms
+        f"{row['what']}: "
+        + "; ".join(f"{name} {row[name]['ms']:g} ms in {row[name]['in']}" for name in row if name != "what")
+        for row in rows
+        if max(row[name]["ms"] for name in ("event loop", "apply thread")) > limit_ms
     ]
-    click.echo(json.dumps(result) if as_json else described(result))
-    if not as_json:
-        for row in too_long:
-            click.echo(
-                f"{row['what']}: "
-                + "; ".join(f"{name} {row[name]['ms']:g} ms in {row[name]['in']}" for name in row if name != "what")
-            )
-    raise SystemExit(int(bool(too_long)))
+    return Result({"limit_ms": limit_ms, "scale": scale, "rows": rows}, too_long, not too_long)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,5 @@
 """Measure operations per second and their latency on three nodes of this host, on raftkv and etcd in turns.
 
-    python -m benchmarks.throughput [--against etcd] [--callers 1,16,64,256,1000] [--operation put …] [--generator h2load …]
-
 The benchmark has two load generators:
 
 - `client` is one Python program with many concurrent callers. For raftkv, the callers use raftkv's own client. etcd is
@@ -15,12 +13,10 @@ their default settings, and sync each acknowledged write to the disks of a major
 
 from __future__ import annotations
 
-import json
 import re
 import statistics
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
-from pathlib import Path
 from typing import Any
 
 import click
@@ -28,18 +24,8 @@ import uvloop
 
 from benchmarks import h2load, measure
 from benchmarks.load import KEYS, OPERATIONS, VALUE_BYTES, Load, Seen, compact_cluster, fill_cluster, load_cluster
-from benchmarks.plots import SERIES, Bars, bars, panels, save
-from benchmarks.systems import (
-    against_option,
-    chosen,
-    described,
-    json_option,
-    note,
-    numbers,
-    preamble,
-    running,
-    turns,
-)
+from benchmarks.runner import Result, against_option, benchmark, numbers, option
+from benchmarks.systems import note, running, turns
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.client_tls import ClientTls
@@ -215,9 +201,8 @@ def row_line(row: dict[str, Any]) -> str:
     )
 
 
-def report(result: dict[str, Any]) -> str:
-    """Return the whole result as text."""
-    lines = [described(result), f"load: {result['load']}", ""]
+def report(result: dict[str, Any]) -> list[str]:
+    lines = [f"load: {result['load']}", ""]
     for row in result["rows"]:
         lines.append(row_line(row))
         lines += [f"    {count} x {text}" for text, count in row["errors"].items()]
@@ -227,26 +212,7 @@ def report(result: dict[str, Any]) -> str:
     lines += ["", "nodes after the last run:"]
     last = {row["system"]: row["runs"][-1]["nodes"] for row in result["rows"]}
     lines += [f"  {system} {measure.node_line(node)}" for system, nodes in last.items() for node in nodes]
-    return "\n".join(lines)
-
-
-def plot(result: dict[str, Any], path: Path) -> Path:
-    """Draw a panel for each operation and generator, with a group of bars for each load."""
-    rows = result["rows"]
-    kinds = list(dict.fromkeys((row["operation"], row["generator"]) for row in rows))
-    figure, axes = panels(len(kinds))
-    for axis, (operation, generator) in zip(axes, kinds, strict=True):
-        mine = [row for row in rows if (row["operation"], row["generator"]) == (operation, generator)]
-        sizes = list(dict.fromkeys(row["size"] for row in mine))
-        series = []
-        for number, (system, client) in enumerate(dict.fromkeys((row["system"], row["client"]) for row in mine)):
-            rates = {row["size"]: row["per_s"] for row in mine if (row["system"], row["client"]) == (system, client)}
-            values = [(rates[s]["median"], rates[s]["min"], rates[s]["max"]) if s in rates else None for s in sizes]
-            name = f"{system}, {CLIENT_NAMES[client]}"
-            series.append(Bars(name=name, values=values, colour=SERIES[number]))
-        what = "connections x streams of h2load" if generator == "h2load" else "callers of a Python program"
-        bars(axis, f"{operation}, by {what}", sizes, series, unit="operations/s")
-    return save(figure, path)
+    return lines
 
 
 def combinations_of(_ctx: click.Context, _parameter: click.Parameter, value: str) -> list[tuple[int, int]]:
@@ -257,72 +223,43 @@ def combinations_of(_ctx: click.Context, _parameter: click.Parameter, value: str
     return [(int(connections), int(streams)) for connections, streams in pairs]
 
 
-@click.command()
+@benchmark("throughput")
 @against_option
-@click.option(
+@option(
     "--operation",
     "operations",
     multiple=True,
     type=click.Choice(OPERATIONS),
     default=["put"],
-    show_default=True,
     help="Operation to measure; you can repeat this flag. mixed makes nine gets for each put, and txn is a compare-and-swap of one key.",
 )
-@click.option(
+@option(
     "--generator",
     "generators",
     multiple=True,
     type=click.Choice(["client", "h2load"]),
     default=["client"],
-    show_default=True,
     help="Load generator; you can repeat this flag. client is a Python program, and h2load supports only put, get and get-serializable.",
 )
-@click.option(
-    "--callers",
-    callback=numbers,
-    default="1000",
-    show_default=True,
-    help="Numbers of concurrent callers in the Python program.",
-)
-@click.option(
+@option("--callers", callback=numbers, default="1000", help="Numbers of concurrent callers in the Python program.")
+@option(
     "--connections",
     callback=combinations_of,
     default=",".join(f"{c}x{s}" for c, s in h2load.COMBINATIONS),
-    show_default=True,
     help="Numbers of h2load's connections, and of streams on each connection.",
 )
-@click.option(
-    "--seconds",
-    type=FiniteRange(1),
-    default=5,
-    show_default=True,
-    help="Duration of each run without its warm-up, in seconds.",
-)
-@click.option(
-    "--warm-up",
-    type=FiniteRange(0),
-    default=1,
-    show_default=True,
-    help="Duration of the warm-up before each run, in seconds.",
-)
-@click.option(
-    "--repeats",
-    type=click.IntRange(1),
-    default=3,
-    show_default=True,
-    help="Number of runs of each load on each system.",
-)
-@click.option(
+@option("--seconds", type=FiniteRange(1), default=5, help="Duration of each run without its warm-up, in seconds.")
+@option("--warm-up", type=FiniteRange(0), default=1, help="Duration of the warm-up before each run, in seconds.")
+@option("--repeats", type=click.IntRange(1), default=3, help="Number of runs of each load on each system.")
+@option(
     "--target",
     type=click.Choice(["leader", "any"]),
     default="leader",
-    show_default=True,
     help="Send requests to the leader only, or distribute them over all nodes.",
 )
-@click.option("--tls", is_flag=True, help="Use TLS between h2load and the nodes.")
-@json_option
+@option("--tls", is_flag=True, help="Use TLS between h2load and the nodes.")
 def main(
-    against: str | None,
+    systems: list[str],
     operations: Sequence[str],
     generators: Sequence[str],
     callers: list[int],
@@ -332,8 +269,7 @@ def main(
     repeats: int,
     target: str,
     tls: bool,
-    as_json: bool,
-) -> None:
+) -> Result:
     """Measure the operations per second on three nodes, and their latency.
 
     The exit status is 1 if raftkv had an error, an election, or an acknowledged write without a revision.
@@ -345,30 +281,20 @@ def main(
     """  # noqa: D301 - click reads the \b
     if tls and "client" in generators:
         raise click.BadParameter("only with --generator h2load", param_hint="--tls")
-    systems = chosen(against)
     cases = cases_of(operations, generators, callers, connections)
     if not cases:
         raise click.ClickException(f"h2load does only {', '.join(h2load.OPERATIONS)}")
     settings = Settings(seconds=seconds, warmup_s=warm_up, spread=target == "any", tls=tls)
-    result = preamble(systems)
-    result["load"] = (
+    load = (
         f"16-byte keys, {VALUE_BYTES}-byte values, {KEYS:,} keys (h2load: one), 3 nodes, to {target}{', with TLS' if tls else ''}; "
         f"medians of {repeats} runs of {seconds:g} s"
     )
     found = measure_all(systems, cases, repeats, settings)
-    result["rows"] = sorted(
-        (summary(key, runs) for key, runs in found.items()),
-        key=lambda row: [(c.operation, c.generator, c.size) for c in cases].index(
-            (row["operation"], row["generator"], row["size"])
-        ),
-    )
-    result["ratios"] = ratios(result["rows"])
-    path = measure.keep("throughput", result)
-    plot(result, path.with_suffix(".svg"))
-    print(json.dumps(result, indent=1) if as_json else report(result))
-    note(f"kept in {path}, with a picture beside it")
-    mine = [row for row in result["rows"] if row["system"] == "raftkv"]
-    raise SystemExit(any(row["errors"] or row["elections"] or row["missing_revisions"] for row in mine))
+    rows = [summary(key, found[key]) for key in sorted(found, key=lambda key: cases.index(key[0]))]
+    figures = {"load": load, "rows": rows, "ratios": ratios(rows)}
+    mine = [row for row in rows if row["system"] == "raftkv"]
+    is_good = not any(row["errors"] or row["elections"] or row["missing_revisions"] for row in mine)
+    return Result(figures, report(figures), is_good)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,5 @@
 """Measure the longest time without an acknowledged write when half of the members fail, with a tie-breaker.
 
-    python -m benchmarks.tie_breaker [--rounds 100] [--record-delay-ms 50] [--sites]
-
 The tie-breaker's record is in another raftkv. Without `--sites`, the cluster has two members. Each round kills one
 member with SIGKILL under load, alternately the leader and the follower. With `--sites`, the cluster has four members at
 two sites. Each round either cuts the link between the sites or kills one site, alternately. Clients write at both
@@ -19,7 +17,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 import click
@@ -27,7 +25,8 @@ import uvloop
 
 import raftkv
 from benchmarks import measure
-from benchmarks.systems import described, json_option, note, preamble
+from benchmarks.runner import Result, benchmark, option
+from benchmarks.systems import note
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
@@ -193,23 +192,16 @@ def summary(rounds: Sequence[Round], lost: int) -> dict[str, Any]:
     } | {"lost": lost, "two_halves": sum(one.halves > 1 for one in rounds)}
 
 
-@click.command()
-@click.option(
-    "--rounds",
-    type=click.IntRange(2),
-    default=10,
-    show_default=True,
-    help="Number of rounds; use 100 for published figures.",
-)
-@click.option(
+@benchmark("tie_breaker")
+@option("--rounds", type=click.IntRange(2), default=10, help="Number of rounds; use 100 for published figures.")
+@option(
     "--record-delay-ms",
     type=FiniteRange(0),
     default=0.0,
     help="Round-trip time to the tie-breaker's record, in milliseconds.",
 )
-@click.option("--sites", "has_sites", is_flag=True, help="Use four members at two sites instead of two members.")
-@json_option
-def main(rounds: int, record_delay_ms: float, has_sites: bool, as_json: bool) -> None:
+@option("--sites", "has_sites", is_flag=True, help="Use four members at two sites instead of two members.")
+def main(rounds: int, record_delay_ms: float, has_sites: bool) -> Result:
     """Measure the longest time without an acknowledged write when half of the members fail.
 
     \b
@@ -217,7 +209,6 @@ def main(rounds: int, record_delay_ms: float, has_sites: bool, as_json: bool) ->
     python -m benchmarks.tie_breaker --record-delay-ms 50
     python -m benchmarks.tie_breaker --sites
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"])
     with record(record_delay_ms) as url:
         flags = ("--tie-breaker", url)
         parent = measure.scratch_directory()
@@ -226,13 +217,9 @@ def main(rounds: int, record_delay_ms: float, has_sites: bool, as_json: bool) ->
         ) as cluster:
             cluster.up()
             found, lost = measure_all(cluster, rounds, has_sites=has_sites)
-    result |= {"summary": summary(found, lost), "rounds": [asdict(one) for one in found]}
-    path = measure.keep("tie_breaker", result)
-    print(
-        json.dumps(result, indent=1) if as_json else f"{described(result)}\n{json.dumps(result['summary'], indent=1)}"
-    )
-    note(f"kept in {path}")
-    sys.exit(1 if lost or result["summary"]["two_halves"] else 0)
+    figures = summary(found, lost)
+    is_good = not (lost or figures["two_halves"])
+    return Result({"summary": figures, "rounds": found}, [json.dumps(figures, indent=1)], is_good)
 
 
 if __name__ == "__main__":

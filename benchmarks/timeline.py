@@ -1,7 +1,5 @@
 """Show where a single request spends its time, in one table for all nodes, from timestamps that the nodes record.
 
-    python -m benchmarks.timeline [--operation put] [--operation get] [--operation event] [--requests 300]
-
 One caller sends one request after the other to the leader, with a pause in between. Each row of the table is a step
 that at least half of the requests have, with its median time since the caller sent the request. Recording takes about 1
 µs per step (`benchmarks.traced_node`).
@@ -26,7 +24,8 @@ import click
 
 from benchmarks import measure
 from benchmarks.h2load import request_of
-from benchmarks.systems import QUOTA_BYTES, described, json_option, note, preamble
+from benchmarks.runner import Result, benchmark, option
+from benchmarks.systems import QUOTA_BYTES, note
 from benchmarks.traced_node import MARK, Step
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
@@ -177,47 +176,34 @@ def table(result: dict[str, Any]) -> Iterator[str]:
     yield f"{result['us']:>7.0f} {'':>5}  ({arrival})"
 
 
-@click.command()
-@click.option(
+@benchmark("timeline")
+@option(
     "--operation",
     "operations",
     multiple=True,
     type=click.Choice(OPERATIONS),
     help="Operation to trace; you can repeat this flag.  [default: all]",
 )
-@click.option(
-    "--requests",
-    "count",
-    type=click.IntRange(1),
-    default=300,
-    show_default=True,
-    help="Number of requests for each operation.",
-)
-@click.option(
+@option("--requests", "count", type=click.IntRange(1), default=300, help="Number of requests for each operation.")
+@option(
     "--pause-ms",
     type=FiniteRange(0),
     default=3.0,
-    show_default=True,
     help="Pause before each request, in which the steps of the last request can end.",
 )
-@json_option
-def main(operations: tuple[str, ...], count: int, pause_ms: float, as_json: bool) -> None:
+def main(operations: tuple[str, ...], count: int, pause_ms: float) -> Result:
     """Show where a single put, linearizable get or watch event spends its time, in all nodes.
 
     \b
     python -m benchmarks.timeline
     python -m benchmarks.timeline --operation get --requests 1000
     """  # noqa: D301 - click reads the \b
-    result = preamble(["raftkv"]) | {"requests": count, "timelines": []}
     with traced_cluster() as (cluster, leader):
-        for operation in operations or OPERATIONS:
-            result["timelines"].append(measured(cluster, leader, operation, count, pause_ms / 1000))
-    note(f"kept in {measure.keep('timeline', result)}")
-    click.echo(json.dumps(result) if as_json else described(result))
-    if not as_json:
-        click.echo(f"\n{LEGEND}")
-        for one in result["timelines"]:
-            click.echo("\n".join(["", EXPLANATIONS[one["operation"]], *table(one)]))
+        found = [measured(cluster, leader, operation, count, pause_ms / 1000) for operation in operations or OPERATIONS]
+    lines = ["", LEGEND]
+    for one in found:
+        lines += ["", EXPLANATIONS[one["operation"]], *table(one)]
+    return Result({"requests": count, "timelines": found}, lines)
 
 
 if __name__ == "__main__":

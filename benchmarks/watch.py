@@ -17,11 +17,11 @@ host with three nodes, so compare only figures of the same run.
 
 from __future__ import annotations
 
-import json
 import statistics
 import time
 from collections.abc import Sequence
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -30,18 +30,9 @@ import grpc
 
 from benchmarks import measure, sampling
 from benchmarks.load import latencies_ms
-from benchmarks.plots import COLOURS, Bars, bars, panels, save
-from benchmarks.systems import (
-    against_option,
-    chosen,
-    described,
-    json_option,
-    note,
-    numbers,
-    preamble,
-    running,
-    turns,
-)
+from benchmarks.plots import panels, save
+from benchmarks.runner import Result, against_option, benchmark, numbers, option
+from benchmarks.systems import note, running, turns
 from benchmarks.watchers import WAIT_S, Watchers, put_method, put_request, puts_at_rate
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
@@ -118,19 +109,6 @@ def latency_line(row: dict[str, Any]) -> str:
     )
 
 
-def plot_latency(rows: Sequence[dict[str, Any]], path: Path) -> Path:
-    """Draw the latencies as a group of bars for each number of watchers."""
-    figure, (axis,) = panels(1, height=3.0)
-    counts = list(dict.fromkeys(row["watchers"] for row in rows))
-    series = []
-    for system in dict.fromkeys(row["system"] for row in rows):
-        mine = {row["watchers"]: row for row in rows if row["system"] == system}
-        values = [(mine[n]["event_p50_ms"], *mine[n]["event_p50_ms_spread"]) for n in counts]
-        series.append(Bars(name=system, values=values, colour=COLOURS[system]))
-    bars(axis, "from a put to its event, median", [f"{n:,} watchers" for n in counts], series, unit="ms")
-    return save(figure, path)
-
-
 def memory_over_time(
     cluster: LocalCluster, watchers: int, rate: float, minutes: float, every_s: float
 ) -> tuple[list[dict[str, Any]], int, int]:
@@ -198,48 +176,24 @@ def plot_memory(result: dict[str, Any], systems: Sequence[str], path: Path) -> P
     return save(figure, path)
 
 
-@click.command()
+@benchmark("watch")
 @against_option
-@click.option(
-    "--watchers",
-    callback=numbers,
-    default="1,1000",
-    show_default=True,
-    help="Numbers of watchers to measure, one after the other.",
+@option("--watchers", callback=numbers, default="1,1000", help="Numbers of watchers to measure, one after the other.")
+@option("--puts", type=click.IntRange(1), default=500, help="Number of puts in each run.")
+@option(
+    "--repeats", type=click.IntRange(1), default=3, help="Number of runs on each system for each number of watchers."
 )
-@click.option("--puts", type=click.IntRange(1), default=500, show_default=True, help="Number of puts in each run.")
-@click.option(
-    "--repeats",
-    type=click.IntRange(1),
-    default=3,
-    show_default=True,
-    help="Number of runs on each system for each number of watchers.",
-)
-@click.option(
+@option(
     "--rate",
     type=FiniteRange(min=1),
     default=None,
     help="Puts per second. With this flag, measure the nodes' memory over time instead of the latency.",
 )
-@click.option(
-    "--minutes",
-    type=FiniteRange(min=0.1),
-    default=5,
-    show_default=True,
-    help="Duration of the measurement with --rate, in minutes.",
-)
-@click.option("--every", type=FiniteRange(0.5), default=5, show_default=True, help="Seconds between samples.")
-@json_option
+@option("--minutes", type=FiniteRange(min=0.1), default=5, help="Duration of the measurement with --rate, in minutes.")
+@option("--every", type=FiniteRange(0.5), default=5, help="Seconds between samples.")
 def main(
-    against: str | None,
-    watchers: list[int],
-    puts: int,
-    repeats: int,
-    rate: float | None,
-    minutes: float,
-    every: float,
-    as_json: bool,
-) -> None:
+    systems: list[str], watchers: list[int], puts: int, repeats: int, rate: float | None, minutes: float, every: float
+) -> Result:
     """Measure the time from a put to its event, or with --rate, the memory of nodes over time.
 
     The exit status is 1 if raftkv had an election; with --rate also if memory grows, an event is missing or the rate is
@@ -249,38 +203,20 @@ def main(
     python -m benchmarks.watch --against etcd
     python -m benchmarks.watch --rate 2000 --watchers 1000 --minutes 10
     """  # noqa: D301 - click reads the \b
-    systems = chosen(against)
     if rate is None:
-        result = preamble(systems)
         rows = measure_latency(systems, watchers, puts, repeats)
-        result |= {"rows": rows, "ratios": ratios(rows)}
-        path = measure.keep("watch", result)
-        plot_latency(rows, path.with_suffix(".svg"))
-        if as_json:
-            print(json.dumps(result, indent=1))
-        else:
-            print(described(result), "", *map(latency_line, rows), sep="\n")
-            for count, ratio in result["ratios"].items():
-                print(f"{count} watchers: raftkv / etcd from put to event, medians: {ratio:.2f}")
-        good = not any(row["elections"] for row in rows if row["system"] == "raftkv")
-    else:
-        sampling.check_enough(minutes, every)
-        result = preamble(systems) | {"rate": rate, "watchers": watchers[-1]}
-        for system in systems:
-            result[system] = run_memory(system, watchers[-1], rate, minutes, every)
-        path = measure.keep("watch-memory", result)
-        plot_memory(result, systems, path.with_suffix(".svg"))
-        if as_json:
-            print(json.dumps(result, indent=1))
-        else:
-            print(
-                described(result),
-                *(memory_report(system, watchers[-1], rate, result[system]) for system in systems),
-                sep="\n",
-            )
-        good = result["raftkv"]["good"]
-    note(f"kept in {path}, with a picture beside it")
-    raise SystemExit(not good)
+        by_count = ratios(rows)
+        lines = ["", *map(latency_line, rows)]
+        lines += [
+            f"{n} watchers: raftkv / etcd from put to event, medians: {ratio:.2f}" for n, ratio in by_count.items()
+        ]
+        is_good = not any(row["elections"] for row in rows if row["system"] == "raftkv")
+        return Result({"rows": rows, "ratios": by_count}, lines, is_good)
+    sampling.check_enough(minutes, every)
+    found = {system: run_memory(system, watchers[-1], rate, minutes, every) for system in systems}
+    lines = [memory_report(system, watchers[-1], rate, found[system]) for system in systems]
+    figures = {"rate": rate, "watchers": watchers[-1]} | found
+    return Result(figures, lines, found["raftkv"]["good"], partial(plot_memory, found, systems))
 
 
 if __name__ == "__main__":

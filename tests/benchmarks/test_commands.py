@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 ROOT = Path(__file__).parents[2]
-NAMES = sorted(path.stem for path in (ROOT / "benchmarks").glob("*.py") if "@click.command" in path.read_text())
+NAMES = sorted(path.stem for path in (ROOT / "benchmarks").glob("*.py") if "\n@benchmark(" in path.read_text())
 
 
 def command(name):
