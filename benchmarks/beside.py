@@ -32,9 +32,7 @@ from raftkv.lab.cluster.process import ProcessRef
 
 TURN_S = 2.0
 SETTLE_S = 1.0
-"""Time in seconds for which requests are not measured after the member was paused or resumed. After a pause, a member
-first has to catch up with the log.
-"""
+"""Time after a pause or a resumption that is not measured, because the member first has to catch up."""
 ADDRESSES = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
 
 APPLICATION = """
@@ -86,9 +84,7 @@ class Turns:
         self.runs = True
 
     async def take(self) -> None:
-        """Pause or resume the member every `TURN_S` seconds until the task is cancelled. When the task is cancelled,
-        the member is resumed.
-        """
+        """Pause or resume the member every `TURN_S` seconds. A cancellation resumes it."""
         try:
             while True:
                 self.runs = not self.runs

@@ -110,10 +110,8 @@ async def play(system: System, load: str, name: str, number: int) -> Round:
 async def _break_and_heal(
     system: System, fault: Fault, leader: str, writer: Writer
 ) -> tuple[float, float, bool, tuple[str | None, int]]:
-    """Inject the fault and heal it.
-
-    Returns the start and end of the fault, whether writes succeeded during the fault, and the leader and its term at
-    the end of the fault.
+    """Inject the fault and heal it. Returns its start and end, whether writes resumed, and the leader and term at its
+    end.
     """
     began = time.monotonic()
     heal = await asyncio.to_thread(fault.make, system, leader)
@@ -150,9 +148,7 @@ async def _warmed_up(writer: Writer) -> None:
 
 
 def measure_all(systems: Sequence[System], loads: Sequence[str], faults: Sequence[str], rounds: int) -> list[Round]:
-    """Inject every fault `rounds` times into each system. The benchmark alternates between the systems, so that other
-    work on this host affects both.
-    """
+    """Inject every fault `rounds` times into each system in turn, so that other work on this host affects both."""
     results: list[Round] = []
     for load in loads:
         rates = {system.name: _rate(system, load) for system in systems}

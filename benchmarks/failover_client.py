@@ -29,9 +29,7 @@ OPTIONS = (
 )
 SMALL_VALUE_BYTES = 256
 LARGE_VALUES_BYTES_MAX = 128 << 20
-"""After this total size, a writer of large values continues with small ones. Otherwise, a fast cluster would fill the
-disks of its healthy nodes during a fault.
-"""
+"""After this total size, values become small. Otherwise a fast cluster would fill its healthy disks."""
 
 
 class EtcdClient:
@@ -64,9 +62,7 @@ class EtcdClient:
         return None
 
     def _connected(self) -> int:
-        """Return the index of the current endpoint, or of the next connected endpoint if the current one has no
-        connection. Opens new connections to the endpoints that it skips.
-        """
+        """Return the index of the first connected endpoint from the current one on. Skipped ones reconnect."""
         count = len(self._channels)
         for turn in range(count):
             index = (self.at + turn) % count

@@ -1,6 +1,4 @@
-"""Draw a chart of the outages in all rounds, with a row for each fault and system, a dot for each round, and a bar at
-the median.
-"""
+"""Draw the outages: a row for each fault and system, a dot for each round, and a bar at the median."""
 
 from __future__ import annotations
 

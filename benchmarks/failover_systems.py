@@ -91,9 +91,7 @@ class System:
         return list(self._client_ports)
 
     def endpoints(self, *, first: str) -> list[str]:
-        """Return the nodes' addresses for clients, beginning with the address of the node `first`. The benchmark can
-        cut the connections to these addresses.
-        """
+        """Return the client addresses whose links can be cut, beginning with that of the node `first`."""
         return [f"{LOOPBACK}:{self._client_ports[node]}" for node in sorted(self.names, key=lambda node: node != first)]
 
     def answers(self) -> Mapping[str, probe.NodeAnswer | str]:
@@ -107,12 +105,7 @@ class System:
         )
 
     def wait_until_quiet(self) -> str:
-        """Wait until all nodes have followed one leader and applied the same entries for `QUIET_S` seconds. Returns the
-        name of the leader.
-
-        Raises:
-            TimeoutError: the nodes did not agree on a leader and on the applied entries in time.
-        """
+        """Wait until all nodes have kept up with one leader for `QUIET_S`, and return its name. Raises TimeoutError."""
         deadline, since, before = time.monotonic() + WAIT_S, time.monotonic(), None
         while time.monotonic() < deadline:
             answers = self.answers()
@@ -139,9 +132,7 @@ class System:
     # Links.
 
     def cut_peers(self, pairs: Sequence[Pair]) -> None:
-        """For each pair of nodes, cut the link in the direction from the first node to the second. All other links
-        between nodes are restored.
-        """
+        """Cut the link from the first node of each pair to the second, and restore all other links between nodes."""
         rules = dict.fromkeys(pairs, CUT)
         if self._gates:
             self._peer_cuts = set(pairs)
@@ -197,9 +188,7 @@ def _client_side(node: str) -> str:
 
 
 def _agreed(answers: Mapping[str, probe.NodeAnswer | str]) -> tuple[str, int] | None:
-    """Return the leader and its term if all nodes report the same leader and term, and no node lags behind. Otherwise,
-    return None.
-    """
+    """Return the leader and its term if all nodes report the same ones and none lags behind."""
     found = [answer for answer in answers.values() if isinstance(answer, probe.NodeAnswer)]
     leader = probe.leader_of(answers)
     if len(found) < len(answers) or leader is None or len({(a.leader_id, a.term) for a in found}) != 1:

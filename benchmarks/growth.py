@@ -28,9 +28,7 @@ from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
 DISK_BYTES_A_KEY = 1_500
-"""Estimate of the disk space that a node needs for each key, in bytes, including the log and a reserve. The benchmark
-uses this estimate to check whether the disk has enough free space.
-"""
+"""Estimated disk space of a node for each key, including the log and a reserve."""
 QUOTA_BYTES = 32 * 1024**3
 """etcd logs a warning about quotas of more than 8 GiB, but accepts them."""
 CALLERS = (1, 64)
@@ -68,9 +66,7 @@ def one_size(cluster: LocalCluster, client: str, keys: int, seconds: float) -> d
 
 
 def start_times(cluster: LocalCluster) -> dict[str, float]:
-    """Stop a follower with SIGTERM and then with SIGKILL, and return how many seconds it needs after each restart until
-    it serves requests.
-    """
+    """Return the seconds that a follower needs to serve again, after SIGTERM and after SIGKILL."""
     leader = cluster.wait_for_leader()
     follower = next(name for name in cluster.names if name != leader)
     return {
@@ -108,9 +104,7 @@ def measure_system(system: str, sizes: Sequence[int], seconds: float) -> list[di
 
 
 def summary(system: str, runs: Sequence[list[dict[str, Any]]]) -> list[dict[str, Any]]:
-    """Return one row for each number of keys, with the medians of all runs, and with the memory and disk space of the
-    node that needs most.
-    """
+    """Return a row for each number of keys: medians of all runs, with memory and disk of the largest node."""
     rows = []
     for same in zip(*runs, strict=True):
         first = same[0]
@@ -140,9 +134,7 @@ def summary(system: str, runs: Sequence[list[dict[str, Any]]]) -> list[dict[str,
 
 
 def ratios(rows: Sequence[dict[str, Any]]) -> dict[str, float]:
-    """Return the median latencies with the largest number of keys, divided by the median latencies with the smallest
-    number.
-    """
+    """Return the median latencies with the most keys, divided by those with the fewest."""
     found = {}
     for system in dict.fromkeys(row["system"] for row in rows):
         mine = [row for row in rows if row["system"] == system]
@@ -171,11 +163,7 @@ def size_line(system: str, row: dict[str, Any]) -> str:
 
 
 def check_disk(keys: int) -> None:
-    """Check that the disk has enough free space for three nodes with this number of keys.
-
-    Raises:
-        click.ClickException: the disk has too little free space.
-    """
+    """Raise a ClickException if the disk has no room for three nodes with this number of keys."""
     needed, free = 3 * keys * DISK_BYTES_A_KEY, shutil.disk_usage(measure.scratch_directory()).free
     if needed > free:
         raise click.ClickException(

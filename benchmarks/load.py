@@ -1,6 +1,4 @@
-"""Generate load with many concurrent callers in one Python process. Each caller waits for the response before its next
-call.
-"""
+"""Generate load with many concurrent callers in one Python process, each with one call at a time."""
 
 from __future__ import annotations
 
@@ -120,9 +118,7 @@ class Run:
         return self
 
     async def __aexit__(self, kind: Any, *_: object) -> None:
-        """Wait until the calls in progress have ended. If the `async with` block has raised an exception, cancel these
-        calls.
-        """
+        """Wait for the calls in progress, or cancel them after an exception."""
         self._going = False
         for task in self._tasks:
             if kind is not None:
@@ -135,16 +131,12 @@ class Run:
 
     @property
     def failed(self) -> BaseException | None:
-        """The exception that ended a caller's task, or None if no task has ended with an exception. A caller continues
-        after a failed operation.
-        """
+        """The exception that ended a caller's task, if any. A failed operation ends no task."""
         ended = (task.exception() for task in self._tasks if task.done() and not task.cancelled())
         return next((error for error in ended if error is not None), None)
 
     async def lap(self, seconds: float) -> Seen:
-        """Wait until the current period has lasted for this number of seconds, return its results, and begin the next
-        period.
-        """
+        """Wait until the current period has lasted this long, return its results, and begin the next."""
         await asyncio.sleep(max(0.0, self._began + seconds - time.perf_counter()))
         if self.failed is not None:
             raise self.failed
@@ -214,9 +206,7 @@ class Run:
             due_before, given = due, given + max(0, now)
 
     def _operation(self, store: Store, caller: int) -> tuple[Callable[[], Awaitable[Any]], Callable[[], int]]:
-        """Return the operation that a caller repeats, and a function that returns how many writes the last operation
-        made.
-        """
+        """Return the operation that a caller repeats, and a function that counts the writes of its last run."""
         keys, values, draw = self._load.keys, self._values, random.random
 
         def put() -> Awaitable[Any]:
@@ -284,9 +274,7 @@ async def run_load(targets: Sequence[Store], load: Load) -> Seen:
 
 
 async def load_cluster(generator: str, endpoints: list[str], load: Load, *, spread: bool = False) -> Seen:
-    """Run a load on a cluster, with all requests to the first endpoint. With `spread`, the callers are distributed over
-    all endpoints.
-    """
+    """Run a load on the first endpoint, or with `spread` on all endpoints."""
     targets = stores(generator, endpoints, spread=spread)
     try:
         return await run_load(targets, load)

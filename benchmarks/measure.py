@@ -1,6 +1,4 @@
-"""Measure the host, and the memory, processor time and disk space of each node. This module works only on Linux,
-because it reads /proc.
-"""
+"""Measure the host, and the memory, processor time and disk space of each node, from Linux's /proc."""
 
 from __future__ import annotations
 
@@ -41,9 +39,7 @@ class NodeFigures:
 
 @dataclass(frozen=True, kw_only=True)
 class Leadership:
-    """The name of a cluster's leader, its Raft term, and the revision of the store. If the term grows, an election has
-    taken place.
-    """
+    """A cluster's leader, its Raft term, and the revision of the store."""
 
     leader: str | None
     term: int
@@ -163,9 +159,7 @@ def cpu_seconds(pid: int) -> float:
 
 
 def allocated_bytes(path: Path) -> int:
-    """Return the disk space of all files below a directory. If a file is deleted during the count, its size counts as
-    0.
-    """
+    """Return the disk space of all files below a directory, without those that are deleted meanwhile."""
     total = 0
     for root, _, names in os.walk(path):
         for name in names:

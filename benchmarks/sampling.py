@@ -1,6 +1,4 @@
-"""Take samples of the memory, files and terms of three nodes during a long run, draw them, and check that they stay
-constant.
-"""
+"""Sample the memory, files and terms of three nodes in a long run, draw them, and check that they are constant."""
 
 from __future__ import annotations
 
@@ -74,12 +72,7 @@ def draw_nodes(axis: Axes, samples: Sequence[dict[str, Any]], title: str, solid:
 
 
 def check_enough(minutes: float, every_s: float) -> None:
-    """Check that a run will have enough samples to decide whether its figures are constant, even if some samples are
-    late.
-
-    Raises:
-        click.UsageError: the run is too short.
-    """
+    """Raise a UsageError if a run is too short for a verdict, allowing for late samples."""
     needed = 3 * SAMPLES_MIN
     if minutes * 60 / every_s < needed:
         raise click.UsageError(f"a verdict needs {needed} samples: take them more often (--every), or for longer")

@@ -11,9 +11,7 @@ from raftkv.lab.cluster import SERVE, LocalCluster
 
 COMMANDS: dict[str, Sequence[str]] = {"raftkv": SERVE, "etcd": ["etcd"]}
 QUOTA_BYTES = 8 * 1024**3
-"""Maximum size of the database in bytes, which leaves space for the history between two compactions. raftkv and etcd
-have the same quota. The default quota of 2 GiB would be too small for a fast system.
-"""
+"""Quota of both systems. The default of 2 GiB is too small for the history between two compactions."""
 
 
 def note(text: str) -> None:
@@ -37,8 +35,5 @@ def running(system: str, *, quota_bytes: int = QUOTA_BYTES, tls: bool = False) -
 
 
 def turns(systems: Sequence[str], repeats: int) -> list[tuple[int, str]]:
-    """Return the order in which to measure the systems, which alternates (A B, B A, …).
-
-    If the order alternates, a slow change of the host's speed affects both systems equally.
-    """
+    """Return the order A B, B A, …, in which a slow change of the host's speed affects both systems equally."""
     return [(turn, system) for turn in range(repeats) for system in (systems if turn % 2 == 0 else systems[::-1])]

@@ -36,9 +36,7 @@ CLIENT_NAMES = {"client": "raftkv's client", "grpc": "grpc.aio", "h2load": "h2lo
 
 @dataclass(frozen=True, kw_only=True)
 class Case:
-    """A load to measure. For h2load, `callers` is the number of connections, and `streams` the streams of each
-    connection.
-    """
+    """A load to measure. For h2load, `callers` counts connections, and `streams` the streams of each."""
 
     operation: str
     generator: str
@@ -87,9 +85,7 @@ def clients_of(system: str, case: Case) -> list[str]:
 
 
 def one_run(cluster: LocalCluster, case: Case, client: str, settings: Settings) -> dict[str, Any]:
-    """Run one load on a running cluster. Returns the results of the load, and the memory, processor time and disk space
-    of the nodes.
-    """
+    """Run one load, and return its results with the nodes' memory, processor time and disk space."""
     endpoints = measure.endpoints_leader_first(cluster)
     measure.wait_until_quiet(cluster)
     before, nodes_before = measure.leadership(cluster), measure.figures(cluster)
@@ -131,9 +127,7 @@ def _loaded(endpoints: list[str], case: Case, client: str, settings: Settings, t
 def measure_all(
     systems: Sequence[str], cases: Sequence[Case], repeats: int, settings: Settings
 ) -> dict[tuple[Case, str, str], list[dict[str, Any]]]:
-    """Measure every case `repeats` times on each system. The systems take turns, each time with new nodes that contain
-    all keys.
-    """
+    """Measure every case `repeats` times on each system in turn, each time on newly filled nodes."""
     found: dict[tuple[Case, str, str], list[dict[str, Any]]] = {}
     for turn, system in turns(systems, repeats):
         with running(system, tls=settings.tls) as cluster:
@@ -172,9 +166,7 @@ def _spread(values: Sequence[float]) -> dict[str, float]:
 
 
 def ratios(rows: Sequence[dict[str, Any]]) -> dict[str, float]:
-    """For each operation and load, return raftkv's median rate divided by the median rate of the other system. If the
-    other system was measured with two clients, only the faster client counts.
-    """
+    """For each load, return raftkv's median rate divided by that of the other system's faster client."""
     found = {}
     for mine in rows:
         if mine["system"] != "raftkv":

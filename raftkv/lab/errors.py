@@ -6,6 +6,4 @@ from raftkv.errors import RaftkvError
 
 
 class LabError(RaftkvError):
-    """A local cluster cannot do what was requested. The first line of the message describes the problem, and lines from
-    a log can follow.
-    """
+    """A local cluster cannot do what was requested. Lines from a log can follow the first line of the message."""

@@ -1,6 +1,4 @@
-"""The interactive prompt after the demo, which runs commands of `raftkv` and `raftkv cluster` on the demo's cluster.
-Writes continue at a low rate, so that the prompt can measure how long an outage was.
-"""
+"""The prompt after the demo, which runs commands on its cluster. A light load continues, to measure outages."""
 
 from __future__ import annotations
 
@@ -33,9 +31,7 @@ _QUIET_S = 0.25
 
 
 def show_prompt(cluster: LocalCluster, traffic: Traffic) -> None:
-    """Read and execute commands until `exit` or the end of the input. Ctrl-C cancels the current line or command, but
-    does not end the prompt.
-    """
+    """Execute commands until `exit` or the end of the input. Ctrl-C cancels only the current line or command."""
     endpoints = list(cluster.endpoints.values())
     click.echo("\nThe cluster keeps running under a light load. `help` lists the commands.")
     click.echo(f"Web page with the state of the cluster and buttons for faults: http://{endpoints[0]}/")
@@ -82,9 +78,7 @@ def _execute(words: Sequence[str], cluster: LocalCluster, traffic: Traffic) -> N
 
 
 def _run(words: Sequence[str], cluster: LocalCluster, traffic: Traffic) -> None:
-    """Run a command of `raftkv` or `raftkv cluster`. After a fault, print the longest time without an acknowledged
-    write.
-    """
+    """Run a command of `raftkv` or `raftkv cluster`. After a fault, print the outage."""
     start = time.monotonic()
     endpoints = ",".join(f"http://{endpoint}" for endpoint in cluster.endpoints.values())
     place = ["cluster"] if words[0] in CLUSTER_COMMANDS else ["--endpoints", endpoints]

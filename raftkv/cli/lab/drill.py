@@ -1,6 +1,4 @@
-"""``raftkv drill``: handles the flags, the output, the exit code and Ctrl-C. The drill itself is in
-``raftkv.lab.drill``.
-"""
+"""``raftkv drill``: flags, output, exit code and Ctrl-C. The drill itself is in ``raftkv.lab.drill``."""
 
 from __future__ import annotations
 
@@ -197,12 +195,7 @@ def _sign_in(ctx: click.Context, cluster: LocalCluster | None) -> SignIn:
 
 
 def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster | None:
-    """Return the local cluster in `directory`. Without `directory`, return the cluster in the default directory, unless
-    --endpoints names another cluster.
-
-    Raises:
-        LabError: the given directory has no local cluster.
-    """
+    """Return the local cluster in `directory`, or else the default one unless --endpoints names another cluster."""
     from raftkv.cli.tls import addresses_of
     from raftkv.lab.cluster import LocalCluster, state
 
@@ -230,9 +223,7 @@ def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, B
 
 
 def _chosen(faults: Sequence[str], breaker: Breaker) -> tuple[str, ...]:
-    """Return the faults to inject. The name `all` stands for all faults that are possible on this cluster. For each
-    fault that is not possible on this cluster, the command prints the reason.
-    """
+    """Return the faults to inject. `all` means those that are possible here, and prints why the others are not."""
     if ALL not in faults:
         return tuple(dict.fromkeys(faults))
     found = []

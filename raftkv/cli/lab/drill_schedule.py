@@ -1,8 +1,4 @@
-"""`raftkv drill --every`: runs drills regularly. If several processes run `raftkv drill --every`, they elect one of
-them to run the drills.
-
-`raftkv.lab.drill.schedule` decides when a drill is due.
-"""
+"""`raftkv drill --every`: one elected process runs each drill when `raftkv.lab.drill.schedule` says it is due."""
 
 from __future__ import annotations
 
@@ -33,12 +29,9 @@ as the user given by --user.
 ELECTION = "raftkv-drills"
 TTL_S = 30
 LOOK_S = 10.0
-"""Interval, in seconds, at which the elected process checks when the next drill is due. Another process might have run
-a drill in the meantime, so one check is not enough.
-"""
+"""Interval between checks of when the next drill is due, because another process might have run one."""
 AGAIN_S = 600.0
-"""Pause, in seconds, after a drill that could not start because the cluster was unhealthy or another drill was running.
-"""
+"""Pause after a drill that could not start, because the cluster was unhealthy or another drill was running."""
 EVERY_MIN_S = 60.0
 
 

@@ -1,6 +1,6 @@
 """Local clusters: real nodes on one host, and faults that are injected from outside.
 
-    cluster/local.py   raftkv demo   raftkv drill   tests   benchmarks
+    raftkv cluster     raftkv demo   raftkv drill   tests   benchmarks
            └───────────────┴──────┬──────┴────────────┴────────┘
                              LocalCluster (local.py)
               state.py  cluster.json: the cluster's processes and ports
@@ -12,10 +12,9 @@
                  │ control port
               proxy.py, relay.py  one process through which the nodes connect to each other
 
-Each node is an ordinary process. The only special flag of a node in a local cluster is ``--peer-dial``, which makes the
-node connect to its peers through a proxy. A local cluster supports these faults: killed and paused processes, and
-network links that are cut in one or both directions, or delayed. No fault in a local cluster needs root privileges. For
-comparisons with etcd, ``gate.py`` puts the proxy between the nodes of an etcd cluster.
+Each node is an ordinary process, whose only special flag is ``--peer-dial``, for the proxy. Processes can be killed and
+paused, and links delayed or cut in one or both directions, all without root privileges. For comparisons, ``gate.py``
+puts the proxy between the nodes of an etcd cluster.
 
 The state of a local cluster is stored in a directory, so commands in other shells can use the same cluster. A process
 is identified by its PID and its start time, so a signal never reaches an unrelated process.
@@ -34,9 +33,7 @@ __all__ = ["SERVE", "LocalCluster", "NodeStatus"]
 
 
 def __getattr__(name: str) -> Any:
-    """Import the names of this package only when they are used, so that the proxy and the reaper start without
-    importing gRPC.
-    """
+    """Import names only when they are used, so that the proxy and the reaper start without importing gRPC."""
     if name in __all__:
         from raftkv.lab.cluster import local
 

@@ -1,11 +1,8 @@
-"""A gate is a port that accepts connections for one target node, and finds out which node has opened each connection.
+"""A gate is a port that accepts connections for one target node, and finds out which node has opened each.
 
-A raftkv node connects to each peer through a separate port of the proxy (``--peer-dial``), so the port identifies the
-connecting node. In an etcd cluster, all nodes connect to a peer at the same URL from the member list, so the port does
-not identify the connecting node. The proxy therefore needs another way to identify the connecting node in an etcd
-cluster. The gate of a node listens at the node's URL in the member list, and asks the kernel which process has opened
-the connection. The ``--name`` flag of the connecting process is the name of the source node. Identifying the process
-works only on Linux, and only for processes of the same user.
+A raftkv node connects to each peer through a separate port of the proxy (``--peer-dial``), which identifies it. Nodes
+of etcd all use the peer's URL from the member list. The gate listens at this URL, asks the kernel which process has
+connected, and reads that process's ``--name`` flag. This works only on Linux, and only for processes of the same user.
 """
 
 from __future__ import annotations

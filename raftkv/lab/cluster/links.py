@@ -102,8 +102,7 @@ class ProxyControl:
         self._ask({"rules": rules_to_wire(rules)})
 
     def rules(self) -> dict[tuple[str, str], Rule]:
-        """Return the rules that currently delay, block or reset connections between nodes. A rule belongs to a pair of
-        nodes, and pairs without a rule communicate normally.
+        """Return the rules by pair of nodes. Pairs without a rule communicate normally.
 
         Raises:
             LabError: the proxy does not respond.

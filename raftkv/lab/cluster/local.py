@@ -45,9 +45,7 @@ SERVE: tuple[str, ...] = (sys.executable, "-m", "raftkv", "serve")
 NODES_MAX = 9
 TIE_BREAKER = "tie-breaker"
 READY_DEADLINE_S = 120.0
-"""Time limit for the start of a node, in seconds. Nodes usually need one or two seconds, but can take a minute on an
-overloaded host.
-"""
+"""A node usually starts in one or two seconds, but can take a minute on an overloaded host."""
 LEADER_DEADLINE_S = 30.0
 _STOP_GRACE_S = 30.0
 _SIGNAL_DEADLINE_S = 10.0
@@ -72,8 +70,9 @@ class NodeStatus:
 
 
 class LocalCluster:
-    """A cluster of processes on this host, whose state is saved in a directory. ``create`` and ``temporary`` make a new
-    cluster, and ``load`` opens an existing one.
+    """A cluster of processes on this host. ``create`` and ``temporary`` make one, and ``load`` opens an existing one.
+
+    Methods raise LabError for an unknown node name, and for a change of links in a cluster without a proxy.
     """
 
     def __init__(self, directory: Path, launcher: Launcher, reaper: CleanupProcess | None = None) -> None:
@@ -148,9 +147,7 @@ class LocalCluster:
         flags: Sequence[str] = (),
         parent: Path | None = None,
     ) -> LocalCluster:
-        """Create a cluster in a new subdirectory of ``parent``. At the end of a ``with`` statement, the processes and
-        the subdirectory of the cluster are removed.
-        """
+        """Create a cluster in a new subdirectory of ``parent``, which is removed with the processes after ``with``."""
         directory = Path(tempfile.mkdtemp(prefix="raftkv-lab-", dir=parent))
         try:
             return cls.create(
@@ -171,11 +168,7 @@ class LocalCluster:
 
     @classmethod
     def load(cls, directory: Path) -> LocalCluster:
-        """Open the existing cluster in ``directory``.
-
-        Raises:
-            LabError: there is no cluster in this directory.
-        """
+        """Open the cluster in ``directory``. Raises LabError if there is none."""
         directory = directory.absolute()
         state_file.load(directory)
         return cls(directory, Launcher(directory, []))
@@ -217,11 +210,7 @@ class LocalCluster:
         return self._node(self.state, name).endpoint
 
     def http_url(self, name: str) -> str:
-        """Return the URL at which a node serves JSON, health checks and metrics.
-
-        Raises:
-            LabError: the cluster was created without ports for JSON, health checks and metrics.
-        """
+        """Return the URL of a node's port for JSON, health checks and metrics. Raises LabError if it has none."""
         url = self._node(self.state, name).http_url
         if url is None:
             raise LabError("this cluster has no gateway; start it with one")
@@ -237,17 +226,13 @@ class LocalCluster:
         return self._launcher.log_path(name)
 
     def log_tail(self, name: str, lines: int = 20) -> list[str]:
-        """Return the last lines of a node's log.
-
-        Raises:
-            LabError: the cluster has no node with this name.
-        """
+        """Return the last lines of a node's log."""
         self._node(self.state, name)
         return logs.tail(self.log_path(name), lines)
 
     def process_state(self, name: str) -> str:
-        """Return the state of a node's process, which is "running", "paused", "stopped", "killed", "crashed" or "not
-        started". A process has crashed if it ended without a call of `stop` or `kill`.
+        """Return "running", "paused", "stopped", "killed", "not started", or "crashed" if the process ended without
+        `stop` or `kill`.
         """
         node = self._node(self.state, name)
         self._reap(node)
@@ -283,11 +268,7 @@ class LocalCluster:
         return probe.leader_of(probe.statuses(alive, tls=self.tls, deadline_s=deadline_s))
 
     def wait_for_leader(self, *, other_than: str | None = None, deadline_s: float = LEADER_DEADLINE_S) -> str:
-        """Wait until there is a leader, and return its name.
-
-        Raises:
-            LabError: no node became the leader in time.
-        """
+        """Wait for a leader, and return its name. Raises LabError at the deadline."""
         end = time.monotonic() + deadline_s
         while time.monotonic() < end:
             leader = self.leader()
@@ -299,12 +280,10 @@ class LocalCluster:
     # Nodes
 
     def up(self) -> str:
-        """Start all nodes. Returns the leader's name as soon as there is a leader and all nodes know the client URLs of
-        all members.
+        """Start all nodes, and return the leader's name once all nodes know the client URLs of all members.
 
         Raises:
-            LabError: a node does not start, no leader is elected in time, or a node does not learn all client URLs in
-                time.
+            LabError: a node does not start, or the leader or the URLs are not known in time.
         """
         self.start()
         leader = self.wait_for_leader(deadline_s=READY_DEADLINE_S)
@@ -316,12 +295,10 @@ class LocalCluster:
     def start(
         self, names: Sequence[str] | None = None, *, wait: bool = True, deadline_s: float = READY_DEADLINE_S
     ) -> None:
-        """Start the given nodes, by default all, unless they are already running. If the cluster has a proxy, the proxy
-        is started before the nodes.
+        """Start the proxy, if there is one, and the given nodes (by default all), unless they are running.
 
         Raises:
             LabError: a port is in use, a process cannot be started, or ``wait`` is set and a node is not ready in time.
-                The error message contains the last lines of the node's log.
         """
         with self._edit() as state:
             nodes = [self._node(state, name) for name in (names if names is not None else state.nodes)]
@@ -339,22 +316,20 @@ class LocalCluster:
             self.wait_ready([node.name for node in nodes], deadline_s=deadline_s)
 
     def wait_ready(self, names: Sequence[str] | None = None, *, deadline_s: float = READY_DEADLINE_S) -> None:
-        """Wait until the given nodes serve clients (by default all nodes).
+        """Wait until the given nodes (by default all) serve clients.
 
         Raises:
-            LabError: a node has ended, or is not ready in time. The error message contains the last lines of the node's
-                log.
+            LabError: a node has ended, or is not ready in time. The message has the last lines of its log.
         """
         state = self.state
         nodes = [self._node(state, name) for name in (names if names is not None else state.nodes)]
         self._launcher.wait_ready(nodes, deadline_s=deadline_s)
 
     def stop(self, *names: str) -> None:
-        """Send SIGTERM to the nodes, and wait until they have ended. A node that does not end in time is killed with
-        SIGKILL.
+        """Send SIGTERM, and wait until the nodes have ended.
 
         Raises:
-            LabError: the cluster has no node with this name, or a node had to be killed with SIGKILL.
+            LabError: a node did not end in time, and was killed with SIGKILL.
         """
         with self._edit() as state:
             nodes = [self._node(state, name) for name in names]
@@ -367,11 +342,7 @@ class LocalCluster:
             raise LabError(f"{len(stubborn)} of {', '.join(names)} did not stop within {_STOP_GRACE_S:g} s: killed")
 
     def kill(self, *names: str) -> None:
-        """Send SIGKILL to the nodes, and wait until their processes have ended.
-
-        Raises:
-            LabError: the cluster has no node with this name, or the node is not running.
-        """
+        """Send SIGKILL, and wait until the nodes have ended. Raises LabError if one is not running."""
         with self._edit() as state:
             nodes = [self._running(state, name) for name in names]
             for node in nodes:
@@ -386,28 +357,15 @@ class LocalCluster:
                 self._reap(node)
 
     def pause(self, *names: str) -> None:
-        """Send SIGSTOP. A paused process keeps its connections open, but does not respond.
-
-        Raises:
-            LabError: the cluster has no node with this name, or the node is not running.
-        """
+        """Send SIGSTOP, which leaves connections open but silent. Raises LabError if a node is not running."""
         self._signal(names, SIGSTOP, ProcessState.PAUSED)
 
     def resume(self, *names: str) -> None:
-        """Send SIGCONT.
-
-        Raises:
-            LabError: the cluster has no node with this name, or the node is not running.
-        """
+        """Send SIGCONT. Raises LabError if a node is not running."""
         self._signal(names, SIGCONT, ProcessState.RUNNING)
 
     def make_empty(self, name: str) -> None:
-        """End the process of a node whose member was removed from the cluster, and delete the node's data. When the
-        node is started again, it joins the cluster as a new member.
-
-        Raises:
-            LabError: the cluster has no node with this name.
-        """
+        """End a node whose member was removed, and delete its data. At its next start, it joins as a new member."""
         with self._edit() as state:
             node = self._node(state, name)
             if node.process is not None:
@@ -418,25 +376,14 @@ class LocalCluster:
             shutil.rmtree(self.data_path(name), ignore_errors=True)
 
     def restart(self, *names: str, deadline_s: float = READY_DEADLINE_S) -> None:
-        """Restart nodes one by one, and keep their data.
-
-        Raises:
-            LabError: a node does not stop, or does not start again.
-        """
+        """Restart nodes one by one with their data. Raises LabError if one does not stop or start."""
         for name in names:
             if self._node(self.state, name).alive:
                 self.stop(name)
             self.start([name], deadline_s=deadline_s)
 
     def use_command(self, name: str, command: Sequence[str]) -> list[str]:
-        """Set the server command with which a node is started from now on.
-
-        Returns:
-            The previous server command.
-
-        Raises:
-            LabError: the cluster has no node with this name.
-        """
+        """Set the server command for the node's next starts, and return the previous one."""
         with self._edit() as state:
             node = self._node(state, name)
             former = node.command or state.command
@@ -446,16 +393,9 @@ class LocalCluster:
     # Links between nodes
 
     def partition(self, groups: str | Sequence[Sequence[str]], *, mode: Mode = Mode.CUT) -> list[list[str]]:
-        """Cut all links between groups of nodes, such as ``n1|n2,n3``. Earlier cuts and delays of links are removed at
-        the same time.
+        """Replace all rules by cuts between groups of nodes, such as ``n1|n2,n3``, and return the groups.
 
-        Nodes that are not listed in any group form one additional group.
-
-        Returns:
-            The groups.
-
-        Raises:
-            LabError: the name of a node is unknown, or the cluster has no proxy.
+        Nodes that are not listed form one more group.
         """
         text = groups if isinstance(groups, str) else "|".join(",".join(group) for group in groups)
         parsed = parse_groups(text, self.names)
@@ -463,15 +403,11 @@ class LocalCluster:
         return parsed
 
     def cut_one_way(self, sources: Sequence[str], targets: Sequence[str]) -> None:
-        """Hold back all data that the sources send to the targets, but still forward data from the targets to the
-        sources. Earlier cuts and delays of links are removed at the same time.
-        """
+        """Replace all rules by ones that hold back data from the sources to the targets, but not the reverse."""
         self.set_rules(one_way_rules(sources, targets))
 
     def delay(self, seconds: float) -> None:
-        """Delay all data between all nodes by a number of seconds. Earlier cuts and delays of links are removed at the
-        same time.
-        """
+        """Replace all rules by a delay of all data between nodes."""
         self.set_rules({pair: Rule(delay_s=seconds) for pair in permutations(self.names, 2)})
 
     def heal(self) -> None:
@@ -479,11 +415,7 @@ class LocalCluster:
         self.set_rules({})
 
     def set_rules(self, rules: Rules) -> None:
-        """Replace the rules of all links between nodes.
-
-        Raises:
-            LabError: the name of a node is unknown, or the cluster has no proxy.
-        """
+        """Replace the rules of all links between nodes."""
         self._control().set_rules(rules)
 
     def rules(self) -> Mapping[tuple[str, str], Rule]:
@@ -496,9 +428,7 @@ class LocalCluster:
     # Ending the cluster
 
     def down(self, *, keep_data: bool = False) -> None:
-        """End all processes of the cluster. The data, logs and state are deleted unless ``keep_data`` is set. Calling
-        this method again has no effect.
-        """
+        """End all processes, and delete data, logs and state unless ``keep_data``. A second call has no effect."""
         if state_file.exists(self.directory):
             with self._edit() as state:
                 end_all(state.processes, grace_s=_STOP_GRACE_S if keep_data else 0)
@@ -530,8 +460,8 @@ class LocalCluster:
 
     @contextmanager
     def _edit(self) -> Iterator[ClusterState]:
-        """Lock the cluster and yield its state, which the caller can change and which is saved at the end. The state is
-        saved even after an exception, because the caller might already have started processes.
+        """Lock the cluster and yield its state. Changes are saved even after an exception, because the caller might
+        already have started processes.
         """
         with state_file.locked(self.directory):
             state = state_file.load(self.directory)

@@ -28,9 +28,7 @@ def tail(path: Path, lines: int, *, offset: int = 0) -> list[str]:
 
 
 def follow(paths: Mapping[str, Path]) -> Iterator[tuple[str, str]]:
-    """Yield each new line of several log files, with the name of its file. The iterator never ends, because it waits
-    for new lines.
-    """
+    """Yield each new line of several log files with the name of its file, without end."""
     return _lines_from({name: path.stat().st_size if path.exists() else 0 for name, path in paths.items()}, paths)
 
 

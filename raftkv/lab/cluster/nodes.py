@@ -57,11 +57,7 @@ class Launcher:
         self._holders.clear()
 
     def start_node(self, state: ClusterState, node: NodeState) -> None:
-        """Start the process of a node, and save its PID. The node is not yet ready when this method returns.
-
-        Raises:
-            LabError: the command cannot be started.
-        """
+        """Start a node and save its PID, without waiting until it is ready. Raises LabError."""
         command = [*(node.command or state.command), *self._node_flags(state, node), *state.flags]
         node.log_offset = _size(self.log_path(node.name))
         node.process = self._spawn(command, node.name, state.token)
@@ -69,12 +65,7 @@ class Launcher:
         node.starts += 1
 
     def start_proxy(self, state: ClusterState) -> None:
-        """Start the proxy unless it is running, and wait until it is ready. After the start, the proxy forwards all
-        data.
-
-        Raises:
-            LabError: the proxy is not ready in time.
-        """
+        """Start the proxy without rules, unless it is running. Raises LabError if it is not ready in time."""
         proxy = state.proxy
         if proxy is None or (proxy.process is not None and proxy.process.alive):
             return
@@ -102,11 +93,10 @@ class Launcher:
             time.sleep(_POLL_S)
 
     def wait_ready(self, nodes: Sequence[NodeState], *, deadline_s: float) -> None:
-        """Wait until the log of each node says that the node serves clients.
+        """Wait until the log of each node says that it serves clients.
 
         Raises:
-            LabError: a node has ended, or is not ready in time. The error message contains the last lines of the node's
-                log.
+            LabError: a node has ended, or is not ready in time. The message has the last lines of its log.
         """
         end = time.monotonic() + deadline_s
         for node in nodes:

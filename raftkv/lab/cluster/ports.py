@@ -1,13 +1,11 @@
-"""Reserves free TCP ports on loopback, so that clusters that are started at the same time never share a port.
+"""Reserves free TCP ports on loopback, so that clusters that start at the same time never share a port.
 
-A port is reserved by a socket that is bound but never listens. On Linux, a server can still listen on a reserved port
-if it sets SO_REUSEADDR, as gRPC, Go and asyncio do. The kernel does not assign a reserved port to other processes. The
-function `hold_ports` first binds a port without SO_REUSEADDR. Binding without SO_REUSEADDR fails for a reserved port,
-so two clusters never reserve the same port. All processes of a cluster inherit the sockets that reserve its ports. Even
-while a node is not running, its ports stay reserved, and connections to them are refused.
+A port is reserved by a socket that is bound but never listens. The kernel does not assign it to other processes, but a
+server can listen on it with SO_REUSEADDR, as gRPC, Go and asyncio do. `hold_ports` first binds without SO_REUSEADDR,
+which fails for a port that another cluster has reserved. All processes of a cluster inherit these sockets, so the ports
+of a stopped node stay reserved, and refuse connections.
 
-Only Linux allows a server to listen on a port that another socket has bound. On systems other than Linux, free ports
-are chosen but not reserved.
+Only Linux lets a server listen on a port that another socket has bound. Elsewhere, ports are chosen but not reserved.
 """
 
 from __future__ import annotations

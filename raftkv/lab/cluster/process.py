@@ -1,8 +1,4 @@
-"""Identifies processes by their PID and their start time.
-
-After a process has ended, another process can get the same PID. A signal is sent only if both the PID and the start
-time of the process match.
-"""
+"""Identifies processes by PID and start time, so that a signal never reaches a later process with the same PID."""
 
 from __future__ import annotations
 
@@ -39,9 +35,7 @@ class ProcessRef:
 
     @classmethod
     def of(cls, pid: int) -> ProcessRef:
-        """Return a reference to the process that currently has this PID. If no process has this PID, the reference has
-        the state DEAD.
-        """
+        """Return a reference to the process that has this PID now. If there is none, its state is DEAD."""
         return cls(pid=pid, started=_look(pid)[1])
 
     @property
@@ -99,9 +93,7 @@ def spawn(
 
 
 def exit_status(pid: int) -> int | None:
-    """Return the exit status of a child process, which is negative if a signal has ended the process. Returns None if
-    the process is running or is not a child.
-    """
+    """Return a child's exit status, which is negative after a signal, or None if it is running or is not a child."""
     try:
         ended, status = os.waitpid(pid, os.WNOHANG)
     except ChildProcessError:
@@ -120,12 +112,7 @@ def wait_until(condition: Callable[[], bool], deadline_s: float) -> bool:
 
 
 def end_all(processes: Iterable[ProcessRef], *, grace_s: float) -> list[ProcessRef]:
-    """End processes with SIGTERM. Processes that are still running after ``grace_s`` seconds are killed with SIGKILL.
-    If ``grace_s`` is 0, all processes are killed at once.
-
-    Returns:
-        The processes that had to be killed with SIGKILL.
-    """
+    """Send SIGTERM, and SIGKILL after ``grace_s`` seconds (at once if 0). Returns the processes that were killed."""
     remaining = [process for process in processes if process.alive]
     if grace_s > 0:
         for process in remaining:
@@ -140,9 +127,7 @@ def end_all(processes: Iterable[ProcessRef], *, grace_s: float) -> list[ProcessR
 
 
 def processes_with(variable: str, value: str) -> list[ProcessRef]:
-    """Return all processes of this user that were started with ``variable=value`` in their environment. On systems
-    without the directory /proc, the result is an empty list.
-    """
+    """Return this user's processes with ``variable=value`` in their environment, or none without /proc."""
     wanted = f"{variable}={value}".encode()
     found = []
     for entry in _PROC.glob("[0-9]*"):
@@ -172,9 +157,7 @@ def _look(pid: int) -> tuple[ProcessState, str]:
 
 
 def _has_other_threads(pid: int) -> bool:
-    """Return whether a process still has other threads after its main thread has ended. The ports and locked files of a
-    process stay in use until all of its threads have ended.
-    """
+    """Return whether threads outlive the main thread. Ports and file locks stay in use until all have ended."""
     try:
         return sum(1 for _ in (_PROC / str(pid) / "task").iterdir()) > 1
     except OSError:

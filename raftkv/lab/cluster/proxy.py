@@ -62,9 +62,7 @@ class Settings:
 
 
 class Link:
-    """All connections that node ``source`` opens to node ``target``. ``port`` is the port at which the proxy accepts
-    these connections. In an etcd cluster, ``port`` is None, because all nodes connect to ``target`` at the same URL.
-    """
+    """All connections that ``source`` opens to ``target`` at the proxy's ``port``, which is None behind a gate."""
 
     def __init__(
         self,
@@ -123,8 +121,8 @@ class Link:
                 self._dial(side)
 
     def target_lost(self) -> None:
-        """Handle the end of a connection to the target. If the target node now refuses connections, the proxy must
-        refuse them, too, before the connecting node tries again.
+        """Handle the end of a connection to the target. If it now refuses connections, the proxy must refuse them too,
+        before the source tries again.
         """
         if not self._should_listen():
             self._stop_listening()
@@ -169,15 +167,12 @@ class Link:
         join(dialer, far, self)
 
     def _should_listen(self) -> bool:
-        """Return whether the proxy should accept connections to the target node. Normally, the proxy accepts
-        connections only while the target node accepts connections, too. For a cut link, the proxy always accepts
-        connections, because a network that loses packets does not refuse connections.
-        """
+        """Return whether the target accepts connections, or the link is cut: a lossy network refuses nothing."""
         return self._port is not None and (Mode.CUT in self.modes or _listens(self._target_port))
 
     async def _keep_mirroring(self) -> None:
-        """Wait until a target node that was down accepts connections again, and then open the link's port. While the
-        target node runs, no checks are needed, because the proxy notices when its connections end.
+        """Open the link's port when a target that was down accepts connections again. A running target needs no checks,
+        because the proxy notices when its connections end.
         """
         while True:
             await asyncio.sleep(_LOOK_FOR_TARGET_S)
@@ -211,11 +206,7 @@ class Link:
 
 
 def _listens(port: int) -> bool:
-    """Return whether a process listens on the port. Also returns True for a paused process, because the kernel accepts
-    its connections.
-
-    This function blocks until the connection attempt has ended, but the kernel answers on loopback within microseconds.
-    """
+    """Return whether a process listens on the port, even a paused one. This blocks, but only for microseconds."""
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         # Close the test connection with a reset, so that nothing of it remains at the target.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -279,9 +270,7 @@ class Proxy:
             await link.rules_changed()
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Handle a request on the control port. Each request contains the cluster's token, and optionally new rules for
-        the connections between nodes. The response contains the current rules.
-        """
+        """Handle a control request, which has the cluster's token and optionally new rules. Respond with the rules."""
         try:
             request = json.loads(await reader.readline())
             if request["token"] != self._settings.token:

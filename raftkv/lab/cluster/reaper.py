@@ -1,14 +1,12 @@
 """Child processes that clean up after their parent has died for any reason, even by SIGKILL.
 
-The standard input of a cleanup process is a pipe, to which only its parent can write. If the pipe is closed before the
-parent has written a byte, the parent has died. This module defines the reaper, which cleans up a temporary cluster. The
-guard of a drill (`raftkv.lab.drill.guard`) works in the same way.
+The standard input of a cleanup process is a pipe from its parent. If it closes before a byte arrives, the parent has
+died. The guard of a drill (`raftkv.lab.drill.guard`) is such a process, and so is the reaper:
 
-The reaper kills all processes whose environment contains the cluster's token. The reaper of a temporary cluster also
-deletes the cluster's directory if its last argument is ``remove``. If the cluster is shut down with
-``LocalCluster.down``, the reaper has nothing to do.
+    python -m raftkv.lab.cluster.reaper TOKEN DIRECTORY keep|remove
 
-The reaper is started as ``python -m raftkv.lab.cluster.reaper TOKEN DIRECTORY keep|remove``.
+It kills all processes whose environment contains the cluster's token, and with ``remove`` deletes the directory. After
+``LocalCluster.down``, it has nothing to do.
 """
 
 from __future__ import annotations
@@ -38,9 +36,7 @@ _FAREWELL = b"."
 
 
 class CleanupProcess:
-    """A process that cleans up if its parent process dies. The parent process uses this object to start and to end the
-    cleanup process.
-    """
+    """The parent's handle of a process that cleans up if the parent dies."""
 
     def __init__(self, process: ProcessRef, writing: int) -> None:
         self._process = process
@@ -48,9 +44,7 @@ class CleanupProcess:
 
     @classmethod
     def start(cls, module: str, *arguments: str) -> CleanupProcess:
-        """Start the cleanup process as ``python -m module arguments``. The module must call `outlive_parent` before it
-        does anything else.
-        """
+        """Start ``python -m module arguments``. The module must call `outlive_parent` first."""
         reading, writing = os.pipe()
         command = [sys.executable, "-m", module, *arguments]
         try:
@@ -63,9 +57,7 @@ class CleanupProcess:
         return cls(process, writing)
 
     def dismiss(self) -> None:
-        """End the cleanup process, because the parent has ended its work normally. Returns when the cleanup process has
-        ended, or after a few seconds.
-        """
+        """Tell the process that no cleanup is needed, and wait a few seconds for its end."""
         with suppress(BrokenPipeError):
             os.write(self._writing, _FAREWELL)
         os.close(self._writing)
@@ -73,9 +65,7 @@ class CleanupProcess:
 
 
 def outlive_parent() -> bool:
-    """Wait until the parent process has died, or has called `dismiss`. Returns False after a call of `dismiss`, because
-    no cleanup is needed.
-    """
+    """Wait until the parent has died (True), or has called `dismiss` (False)."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     return sys.stdin.buffer.read(1) != _FAREWELL
@@ -87,9 +77,7 @@ def start_reaper(directory: Path, token: str, *, remove: bool) -> CleanupProcess
 
 
 def main(token: str, directory: Path, *, remove: bool) -> None:
-    """Wait until the parent process has ended. If the parent process died before it could clean up, end all processes
-    of its temporary cluster.
-    """
+    """If the parent dies before it has cleaned up, end all processes of its cluster."""
     if not outlive_parent():
         return
     for _ in range(_SWEEPS):

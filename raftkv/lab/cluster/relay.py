@@ -29,11 +29,10 @@ class Rulebook(Protocol):
 
 
 class Side(asyncio.Protocol):
-    """One of the two sockets of a forwarded connection. Data that one socket receives is sent through the other socket,
-    according to the rule for this direction.
+    """One of the two sockets of a forwarded connection. It passes data to the other by the rule for this direction.
 
-    Invariant: ``_held`` contains all received data that was not forwarded yet, in the order of its arrival. Each entry
-    of ``_held`` also contains the earliest time at which its data may be forwarded.
+    Invariant: ``_held`` has all data that was received but not forwarded, in order, each with its earliest time to
+    leave.
     """
 
     def __init__(
@@ -148,9 +147,7 @@ class Side(asyncio.Protocol):
         self._pass_on()
 
     def _pass_on(self) -> None:
-        """Forward all held data whose delay has passed. After that, read more data if the buffer has room, and
-        set a timer for the data that is still delayed.
-        """
+        """Forward the data whose delay has passed, read more if there is room, and set a timer for the rest."""
         if self._link is None or self._other is None or self.lost:
             return
         if self._timer is not None:
@@ -177,9 +174,7 @@ class Side(asyncio.Protocol):
             self._other.write(data)
 
     def _tell_link(self) -> None:
-        """Report the loss of the connection to the target node, before the proxy closes the connection to the source
-        node.
-        """
+        """Report the loss of the connection to the target, before the connection to the source is closed."""
         if self._link is not None and not self._towards_target:
             self._link.target_lost()
 

@@ -187,11 +187,7 @@ def make_directory(directory: Path) -> None:
 
 
 def load(directory: Path) -> ClusterState:
-    """Read the state of the cluster in ``directory``.
-
-    Raises:
-        LabError: there is no cluster, or its state cannot be read.
-    """
+    """Read the state of the cluster in ``directory``. Raises LabError if it is missing or unreadable."""
     path = directory / STATE_FILE
     try:
         return ClusterState.from_json(path.read_text())
@@ -229,12 +225,7 @@ def locked(directory: Path) -> Iterator[None]:
 def planned(
     nodes: int, *, proxy: bool, gateway: bool, tls: bool, command: Sequence[str], flags: Sequence[str]
 ) -> tuple[ClusterState, list[socket.socket]]:
-    """Return the state of a new cluster, and the sockets that reserve its ports. The arguments have the same meaning as
-    for ``LocalCluster.create``.
-
-    Raises:
-        LabError: no ports are free.
-    """
+    """Return the state of a new cluster, and the sockets that reserve its ports. See ``LocalCluster.create``."""
     names = [f"n{number}" for number in range(1, nodes + 1)]
     links = list(permutations(names, 2)) if proxy else []
     holders = hold_ports((3 if gateway else 2) * nodes + len(links) + bool(links))

@@ -1,11 +1,9 @@
-"""The test clients of a drill, which continuously read and write a few keys with a common prefix, and record every
-operation.
+"""The test clients of a drill, which continuously read and write a few keys, and record every operation.
 
-Each test client has one write and one read in progress. The clients send their first requests to different nodes. All
-clients use the same few keys, so that the linearizability check can detect stale reads. After ``OPERATIONS_PER_KEY``
-operations on a key, the clients replace the key by a new one, because the time to check a key's history grows with the
-length of the history. Every value that the clients write is unique. After a write with an unknown outcome, the client
-continues with a new client ID, as the file format of histories requires.
+Each client has one write and one read in progress, and they begin at different nodes. They share their keys, so that
+the linearizability check can detect stale reads. A key is replaced after ``OPERATIONS_PER_KEY`` operations, because
+longer histories take longer to check. As the format of histories requires, every value is unique, and a client takes a
+new ID after a write with an unknown outcome.
 """
 
 from __future__ import annotations
@@ -102,8 +100,8 @@ class Canary:
             self.recorder.returned(name, call, "get", {"key": key}, result)
 
     async def lost_writes(self) -> list[str]:
-        """Return the acknowledged writes that are missing when their keys are read at the revision of the write. Writes
-        at compacted revisions cannot be checked, so they are never reported as missing. Raises RequestError.
+        """Return the acknowledged writes that are missing at their revision, unless it is compacted. Raises
+        RequestError.
         """
         limit = asyncio.Semaphore(LOOK_UPS_AT_ONCE)
 
@@ -137,9 +135,7 @@ class Canary:
             await asyncio.sleep(PAUSE_S)
 
     async def _perform(self, name: str, op: str, args: Result, work: Callable[[float], Awaitable[Result]]) -> bool:
-        """Run an operation, and add it to the history. Returns False if the outcome of the operation is unknown. After
-        an unknown outcome, the client's next operation must be recorded with a new client ID.
-        """
+        """Run and record an operation. Returns False after an unknown outcome, which needs a new client ID."""
         call = self.recorder.now()
         try:
             result = await work(self._timeout_s)
@@ -164,9 +160,7 @@ class Canary:
         return work
 
     def _get(self, client: aio.AsyncClient, key: str) -> Callable[[float], Awaitable[Result]]:
-        """Return a function that reads the key with a range request, because the result of the client's method `get`
-        has no revision.
-        """
+        """Return a function that reads the key with a range request, because the result of `get` has no revision."""
 
         async def work(timeout_s: float) -> Result:
             found = client.range(key, key + "\0", timeout=timeout_s)

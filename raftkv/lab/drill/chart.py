@@ -1,6 +1,4 @@
-"""Draws one drill round as an inline SVG chart: throughput and latency over time, the fault, its end, and every new
-leader.
-"""
+"""Draws a drill round as inline SVG: throughput and latency over time, the fault, its end, and new leaders."""
 
 from __future__ import annotations
 

@@ -34,9 +34,7 @@ _CATCH_UP_DEADLINE_S = 60.0
 _LOOK_S = 0.1
 
 _REVIVED_AFTER_S = 4.0
-"""The demo restarts a killed node after this number of seconds. Before the restart, users can see the failover and the
-missing member.
-"""
+"""Time before a crashed node is restarted, in which users can see the failover and the missing member."""
 _REVIVER_LOOK_S = 0.5
 
 
@@ -93,9 +91,7 @@ class Story:
         return self._judge() and caught_up
 
     def _kill_leader(self, leader: str) -> str | None:
-        """Kill the leader, and wait until writes succeed again. Returns the name of the new leader, or None if writes
-        did not succeed in time.
-        """
+        """Kill the leader, and return its successor once writes succeed again, or None if they do not in time."""
         pid = self.cluster.pid(leader)
         moment = time.monotonic()
         self.cluster.kill(leader)
@@ -162,9 +158,7 @@ class Story:
         return f"{unknown} writes have an unknown outcome" if unknown else "no write has an unknown outcome"
 
     def _watch(self, *, until: Callable[[], bool], deadline_s: float) -> bool:
-        """Update the displayed state until a condition is true. Returns False if the condition is still false at the
-        deadline.
-        """
+        """Update the display until a condition is true. Returns False at the deadline."""
         end = time.monotonic() + deadline_s
         while time.monotonic() < end:
             self.traffic.check()
@@ -176,9 +170,7 @@ class Story:
 
 
 class Reviver:
-    """Restarts crashed nodes until the `with` block ends, as systemd does on a server. Nodes that were killed or
-    stopped through `LocalCluster` are not restarted.
-    """
+    """Restarts crashed nodes during a `with` block, like systemd, but not those that `LocalCluster` has ended."""
 
     def __init__(self, cluster: LocalCluster, *, after_s: float = _REVIVED_AFTER_S) -> None:
         self._cluster = cluster

@@ -1,7 +1,6 @@
-"""Injects faults into the leader, and heals them. In a local cluster, the faults come from outside the node; in other
-clusters, the node's drill service injects them.
+"""Injects faults into the leader and heals them: from outside in a local cluster, otherwise by its drill service.
 
-All functions of this module block, so the drill calls them in a thread.
+All functions block, so the drill calls them in a thread.
 """
 
 from __future__ import annotations
@@ -21,13 +20,9 @@ from raftkv.pb import drill_pb2, paths, rpc_pb2
 from raftkv.pb.drill_pb2 import Fault
 
 SERVICE_FAULT_S = 20.0
-"""Time limit, in seconds, after which a fault that the drill service has injected ends by itself. This time limit is
-longer than any round of a drill.
-"""
+"""Time after which a fault of the drill service ends by itself. It is longer than any round."""
 HANG_S = 3.0
-"""Duration, in seconds, for which a node hangs. The duration is set in advance, because a hanging node does not handle
-requests.
-"""
+"""Duration of a hang. It is set in advance, because a hanging node handles no requests."""
 TRANSFER_DEADLINE_S = 10.0
 
 
@@ -59,19 +54,13 @@ class DrillServices:
         return [name for name in self._target.names if not self._enabled[name]]
 
     def obstacle(self) -> str | None:
-        """Return why the drill service cannot be used, or None if it can be used. Every node needs the drill service,
-        because every node might become the leader.
-        """
+        """Return why the drill service cannot be used, or None. Every node needs it, because any might become leader."""
         missing = self.missing()
         verb = "was" if len(missing) == 1 else "were"
         return f"{', '.join(missing)} {verb} not started with --enable-drills" if missing else None
 
     def make(self, leader: str, fault: Fault, duration_s: float) -> None:
-        """Inject a fault into the leader.
-
-        Raises:
-            DrillError: the node rejected the request, or did not respond.
-        """
+        """Inject a fault into the leader. Raises DrillError if it rejects the request or does not respond."""
         request = drill_pb2.BreakRequest(fault=fault, duration_ms=round(duration_s * 1000))
         try:
             call(
@@ -85,9 +74,7 @@ class DrillServices:
             raise DrillError(f"{leader} {reason(error)} when asked for {Fault.Name(fault)}") from None
 
     def heal(self) -> None:
-        """End the faults on all nodes that respond. On a node that does not respond, each fault ends by itself after
-        its time limit.
-        """
+        """End the faults on all nodes that respond. On the others, they end after their time limit."""
         for name, enabled in self._enabled.items():
             if enabled:
                 try:
@@ -258,11 +245,7 @@ class LocalBreaker:
 
 
 def restore_local(cluster: LocalCluster) -> None:
-    """Repair a local cluster: resume paused nodes, heal all links and start dead nodes.
-
-    Raises:
-        LabError: a node does not recover. The error message contains the last lines of the node's log.
-    """
+    """Resume paused nodes, heal all links and start dead nodes. Raises LabError if a node does not recover."""
     paused = [name for name in cluster.names if cluster.process_state(name) == "paused"]
     if paused:
         cluster.resume(*paused)

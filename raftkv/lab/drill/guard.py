@@ -1,5 +1,4 @@
-"""The guard heals a local cluster if the drill's process dies: it resumes paused nodes, heals links, and starts dead
-nodes.
+"""Heals a local cluster if the drill's process dies: resumes paused nodes, heals links, and starts dead nodes.
 
 The guard is started as ``python -m raftkv.lab.drill.guard DIRECTORY``.
 """
@@ -22,9 +21,7 @@ def start_guard(directory: Path) -> CleanupProcess:
 
 
 def main(directory: Path) -> None:
-    """Wait until the drill's process has ended. If the drill's process died before it healed the cluster, heal the
-    cluster.
-    """
+    """Wait for the end of the drill's process, and heal the cluster if it died without doing so."""
     if not outlive_parent():
         return
     with suppress(LabError):  # The cluster might have been deleted after the drill started.

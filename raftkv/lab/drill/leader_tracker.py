@@ -19,9 +19,7 @@ DEADLINE_S = 0.3
 
 @dataclass(frozen=True, kw_only=True)
 class LeaderReport:
-    """The first status response in which a node is the leader of a new term. ``at`` is the time of the response, as a
-    value of ``time.monotonic()``.
-    """
+    """The first status in which a node is the leader of a new term. It arrived ``at`` this monotonic time."""
 
     at: float
     leader: str

@@ -1,8 +1,7 @@
-"""Ensures that only one drill runs at a time, with a key that the running drill rewrites every two seconds.
+"""Allows only one drill at a time, with a key that the running drill rewrites every two seconds.
 
-The drill lock needs no lease, and does not compare the clocks of different hosts. To take over the lock of an earlier
-drill, a new drill watches the lock's key. If the lock's key stays unchanged for longer than the longest outage that a
-drill can cause, the earlier drill has died. The new drill then takes over the lock by compare-and-swap.
+This needs no lease, and compares no clocks. If the key stays unchanged for longer than any outage that a drill can
+cause, its drill has died, and a new one takes over by compare-and-swap.
 """
 
 from __future__ import annotations
@@ -77,9 +76,7 @@ class DrillLock:
             raise DrillError(f"this drill has lost its lock {KEY}: is another drill running?")
 
     async def _until_stale(self, found: KeyValue) -> KeyValue | None:
-        """Return the lock's key if it stays unchanged for `_stale_s` seconds. An unchanged key proves that the drill
-        with the lock has died. Returns None if the key was deleted.
-        """
+        """Return the key once it has been unchanged for `_stale_s` seconds, or None if it was deleted."""
         deadline = time.monotonic() + self._stale_s
         while time.monotonic() < deadline:
             await asyncio.sleep(self._renew_s / 4)

@@ -13,9 +13,7 @@ BIN_S = 0.05
 
 @dataclass(frozen=True, kw_only=True)
 class Bin:
-    """Numbers and latencies of the operations that ended within one interval of length ``BIN_S``. ``at_s`` is the start
-    of the interval, in seconds after the fault.
-    """
+    """The operations that ended in one interval of ``BIN_S``, which starts ``at_s`` seconds after the fault."""
 
     at_s: float
     reads: int

@@ -25,9 +25,7 @@ IDLE, HALF = "idle", "half"
 
 
 class DrillError(LabError):
-    """Raised if a drill cannot start or continue. The drill heals all faults before a caller receives this error. The
-    error message consists of one line.
-    """
+    """A drill cannot start or continue. Its faults are already healed, and the message has one line."""
 
 
 @dataclass(frozen=True, kw_only=True)

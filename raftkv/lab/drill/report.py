@@ -35,9 +35,7 @@ SUMMARY_CHARACTERS_MAX = 300
 
 
 def as_json(options: Options, target: Target, rounds: Sequence[Round], planned: int) -> dict[str, Any]:
-    """Return the complete result of a drill as a dictionary for JSON. Durations are in milliseconds. Times are in
-    seconds after the fault.
-    """
+    """Return the result of a drill for JSON, with durations in milliseconds and times in seconds after the fault."""
     return {
         "ok": is_passed(rounds, planned),
         "raftkv": __version__,
@@ -139,21 +137,15 @@ def _class(is_good: bool) -> str:
 
 
 async def last_result(client: AsyncClient) -> DrillResult | None:
-    """Return the last saved result of a drill.
-
-    Raises:
-        RequestError: the cluster does not respond.
-    """
+    """Return the last saved result of a drill. Raises RequestError."""
     found = await client.get(KEY)
     return None if found is None else parse_result(found.value)
 
 
 async def keep_result(client: AsyncClient, rounds: Sequence[Round], planned: int) -> None:
-    """Save the result of this drill in the cluster, in place of the previous result. Nodes, the web page and alerts
-    read this result from the cluster. If the drill was aborted, the previous result is kept.
+    """Save the result in the cluster for nodes, the live page and alerts. Raises RequestError.
 
-    Raises:
-        RequestError: the cluster does not respond.
+    It replaces the previous result, unless the drill was aborted.
     """
     if not rounds or not all(one.problems or one.hashes for one in rounds):
         return

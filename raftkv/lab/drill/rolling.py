@@ -1,9 +1,8 @@
 """Restarts or upgrades the nodes of a local cluster one by one, while clients read and write.
 
-An upgrade restarts each node with another server command, such as that of a newer version. The leader is restarted
-last, so that the leadership moves only once. The next node is stopped only after the restarted node follows the leader
-and has caught up. To catch up, a node must apply all log entries that the other nodes had applied when it started.
-The restarts must not cause any request of a client to fail, even with the default timeout of raftkv's client.
+An upgrade restarts each node with another server command. The leader comes last, so that leadership moves only once.
+The next node is stopped only when the restarted one follows the leader, and has applied all entries that the others had
+applied at its start. No request may fail, even with the default timeout of raftkv's client.
 """
 
 from __future__ import annotations
@@ -119,9 +118,7 @@ class Steps:
         return took
 
     def _replace(self, name: str) -> str:
-        """Restart a node with the new server command. If a node does not start with the new command, restart the node
-        with its previous command.
-        """
+        """Restart a node with the new server command, or with its previous one if that fails."""
         assert self.command is not None
         former = self.cluster.use_command(name, self.command)
         try:
@@ -151,9 +148,7 @@ class Steps:
         return [answer for answer in found if isinstance(answer, probe.NodeAnswer)]
 
     async def _lose(self, leader: str, canary: Canary) -> str:
-        """Kill the leader, wait until the other nodes serve clients, and restart the killed node. Returns the name of
-        the new leader.
-        """
+        """Kill the leader, restart it once the others serve clients, and return the name of the new leader."""
         self.tell(f"killing {leader}, the leader")
         await in_thread(self.cluster.kill, leader)
         goes_on = await _served(canary, BACK_DEADLINE_S)
@@ -268,9 +263,7 @@ async def _take_and_judge(steps: Steps, leader: str, canary: Canary, beside: Wri
 
 
 async def _served(canary: Canary, deadline_s: float) -> bool:
-    """Wait until ``WARM_OPERATIONS`` further reads and the same number of further writes have succeeded. Returns False
-    if the deadline has passed.
-    """
+    """Wait for ``WARM_OPERATIONS`` more successful reads, and as many writes. Returns False at the deadline."""
     wanted = {op: canary.succeeded[op] + WARM_OPERATIONS for op in ("put", "get")}
     return await in_thread(
         wait_until, lambda: all(canary.succeeded[op] >= count for op, count in wanted.items()), deadline_s

@@ -57,14 +57,7 @@ class Observer(Protocol):
 
 
 class Drill:
-    """One drill on one cluster. ``rounds`` contains the results so far, even if the drill ends early.
-
-    Args:
-        options: faults, number of rounds, and limits.
-        target: the cluster on which the drill runs.
-        breaker: object that injects and heals the faults.
-        observer: object that shows the progress.
-    """
+    """One drill on one cluster. ``rounds`` contains the results so far, even if the drill ends early."""
 
     def __init__(self, options: Options, target: Target, breaker: Breaker, observer: Observer) -> None:
         self._options = options
@@ -81,10 +74,10 @@ class Drill:
         return len(self._options.faults) * self._options.rounds
 
     async def run(self) -> None:
-        """Run the drill. Even if this method raises an exception, it first heals all faults on the nodes that respond.
+        """Run the drill. Before any exception, all faults are healed on the nodes that respond.
 
         Raises:
-            DrillError: the drill could not start or continue. The results of all rounds so far are in ``rounds``.
+            DrillError: the drill could not start or continue.
             RequestError: the cluster does not respond.
         """
         await in_thread(self._require_faults)
@@ -165,12 +158,7 @@ class Drill:
     # One round
 
     async def _round(self, found: Round) -> None:
-        """Run one round, and judge its result. If the cluster has a problem, the problem is added to the result of the
-        round.
-
-        Raises:
-            DrillError: the cluster did not recover, so the drill must end.
-        """
+        """Run one round, and add its problems to `found`. A cluster that does not recover ends the drill."""
         await in_thread(self._healthy)
         canary = Canary(self._endpoints, self._prefix_of(found), tls=self._target.tls)
         watch = LeaderTracker(self._target.endpoints, self._target.tls)
@@ -199,9 +187,7 @@ class Drill:
             await finish(_close(canary, watch))
 
     async def _break_and_heal(self, found: Round, canary: Canary, watch: LeaderTracker) -> float:
-        """Inject a fault and heal it, and return the time at which the fault began. The fault is healed even if an
-        exception is raised in the meantime.
-        """
+        """Inject a fault, heal it even after an exception, and return the time at which it began."""
         # Find the current leader again, because leadership might have moved during the warm-up.
         found.leader_before = await in_thread(require_healthy, self._target, HEALTHY_DEADLINE_S)
         term = watch.term
@@ -294,11 +280,7 @@ class Drill:
 
 
 async def sweep(client: aio.AsyncClient, prefix: str) -> None:
-    """Delete all keys with a prefix several times, because the cluster might still apply writes that have timed out.
-
-    Raises:
-        RequestError: the cluster does not respond.
-    """
+    """Delete a prefix several times, because writes that timed out might still be applied. Raises RequestError."""
     end, empty = time.monotonic() + CLEAN_TIMEOUT_S, 0
     while empty < EMPTY_SWEEPS and time.monotonic() < end:
         done = await client.delete(prefix=prefix, timeout=CLEAN_TIMEOUT_S)
@@ -322,8 +304,8 @@ async def finish(work: Coroutine[Any, Any, None]) -> None:
 
 
 async def in_thread(work: Callable[..., T], *arguments: object) -> T:
-    """Run a blocking function in a thread. If the caller is cancelled, wait until the function has ended, so that two
-    functions never change the cluster at the same time.
+    """Run a blocking function in a thread. A cancellation waits for its end, so that two functions never change the
+    cluster at once.
     """
     running = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
     try:

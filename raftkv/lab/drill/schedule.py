@@ -17,9 +17,7 @@ EXPECTED: Final = "02:00-04:00, or Sat,Sun 02:00-04:00"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
-    """A weekly time window, in the time zone of this host. `days` contains the days on which the window starts; Monday
-    is 0.
-    """
+    """A weekly time window in this host's time zone. `days` are the days on which it starts; Monday is 0."""
 
     days: frozenset[int]
     begin: time
@@ -50,8 +48,6 @@ def parse_window(text: str) -> Window:
 
 
 def due_at(last_at: float | None, now: float, *, every_s: float, window: Window | None) -> float:
-    """Return the time at which the next drill is due, which is never earlier than `now`. `last_at` is the time of the
-    last drill, or None if there was none.
-    """
+    """Return when the next drill is due, but not before `now`. `last_at` is None if there was no drill yet."""
     wanted = now if last_at is None else max(now, last_at + every_s)
     return wanted if window is None else window.next_moment(wanted)

@@ -117,11 +117,7 @@ def require_healthy(target: Target, settle_s: float | None = None) -> str:
 
 
 def wait_until_healthy(target: Target, *, deadline_s: float) -> str:
-    """Wait until the cluster is healthy again after all faults were healed, and return the leader's name.
-
-    Raises:
-        DrillError: the cluster did not recover. The error message describes the remaining problem.
-    """
+    """Wait until a healed cluster is healthy, and return the leader's name. Raises DrillError at the deadline."""
     trouble, leader = _settled(target, deadline_s)
     if trouble:
         raise DrillError(f"the cluster did not recover within {deadline_s:g} s after the fault was healed: {trouble}")
@@ -129,12 +125,7 @@ def wait_until_healthy(target: Target, *, deadline_s: float) -> str:
 
 
 def wait_until_redundant(target: Target, *, deadline_s: float) -> None:
-    """Wait until the cluster has as many voters as before the fault. A member that lost its data returns with a new
-    member ID.
-
-    Raises:
-        DrillError: at the deadline, the cluster still has fewer voters than before the fault.
-    """
+    """Wait for as many voters as before the fault, whatever their IDs. Raises DrillError at the deadline."""
     end = time.monotonic() + deadline_s
     while (voters := _voters(_member_list(list(target.endpoints.values()), target.tls)[0])) < target.voters:
         if time.monotonic() > end:
@@ -159,9 +150,7 @@ def _settled(target: Target, deadline_s: float) -> tuple[str, str]:
 
 
 def look(target: Target) -> tuple[str, str]:
-    """Return two strings: a description of the first problem found, and the name of the leader. The first string is
-    empty if there is no problem. The second string is empty if the leader is unknown.
-    """
+    """Return the first problem found and the name of the leader. Each is empty if there is none."""
     answers = probe.statuses(target.endpoints, tls=target.tls, deadline_s=CALL_TIMEOUT_S)
     silent = [f"{name} ({target.endpoints[name]}) {why}" for name, why in answers.items() if isinstance(why, str)]
     if silent:
@@ -204,11 +193,7 @@ def common_hash(
 
 
 def require_may_stop(target: Target, name: str, *, deadline_s: float) -> None:
-    """Wait until the cluster can continue without this node, according to `raftkv doctor --may-stop`.
-
-    Raises:
-        DrillError: the cluster still needs the node at the deadline. The error message gives the reason.
-    """
+    """Wait until `raftkv doctor --may-stop` would allow this node to stop. Raises DrillError at the deadline."""
     end = time.monotonic() + deadline_s
     while (why := _obstacle_to_stopping(target, name)) and time.monotonic() < end:
         time.sleep(POLL_S)
@@ -243,9 +228,7 @@ def _cluster(target: Target) -> Cluster | None:
 
 
 def _member_list(endpoints: Sequence[str], tls: ClientTls | None) -> tuple[rpc_pb2.MemberListResponse, str]:
-    """Return the member list with all changes, and the endpoint that has sent it. Without a quorum, the list of the
-    first endpoint that responds might be outdated.
-    """
+    """Return the member list and the endpoint that sent it. Without a quorum, the list might be outdated."""
     reasons: dict[str, str] = {}
     for is_current, endpoint in product((True, False), parse_endpoints(endpoints, tls=tls is not None)):
         try:
@@ -259,11 +242,7 @@ def _member_list(endpoints: Sequence[str], tls: ClientTls | None) -> tuple[rpc_p
 
 
 def _refuse_foreign(endpoint: str, tls: ClientTls | None) -> None:
-    """Check that an endpoint is a raftkv node, by calling an RPC method that etcd does not have.
-
-    Raises:
-        DrillError: the endpoint is not a raftkv node.
-    """
+    """Check that an endpoint is a raftkv node, by calling a method that etcd does not have."""
     try:
         with closing(Channel(endpoint, tls, timeout_s=CALL_TIMEOUT_S)) as channel:
             stream = channel.begin(paths.BATCHES, metadata=metadata(), timeout_s=CALL_TIMEOUT_S)

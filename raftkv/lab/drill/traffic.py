@@ -1,9 +1,7 @@
-"""Creates the write load of the demo with the Python client, and records the outcome of each write.
+"""The write load of the demo: writers on an event loop in a separate thread, and a check of every write.
 
-Every write is sent once, with a unique key and a unique value, so that its outcome can be checked afterwards. A write
-with an unknown outcome is never counted as acknowledged or as lost, whether the cluster has applied it or not.
-
-All writers run on one event loop in a separate thread.
+Each write is sent once, with a unique key and value. One with an unknown outcome counts neither as acknowledged nor as
+lost, whether the cluster has applied it or not.
 """
 
 from __future__ import annotations
@@ -129,9 +127,7 @@ class Traffic:
         return self.acknowledged_since(time.monotonic() - 1.0)
 
     def acknowledged_since(self, moment: float) -> int:
-        """Return the number of writes that were acknowledged since ``moment``, which is a value of
-        ``time.monotonic()``.
-        """
+        """Return the number of writes acknowledged since ``moment``, a value of ``time.monotonic()``."""
         return self.writer.acknowledged_since(moment)
 
     def longest_gap_s(self, since: float) -> float:
@@ -141,20 +137,13 @@ class Traffic:
         return longest_outage(times, since=since, until=until).seconds
 
     def rates(self, *, bins: int, bin_s: float) -> list[int]:
-        """Return the number of acknowledged writes in each of the last ``bins`` intervals of ``bin_s`` seconds, oldest
-        first.
-        """
+        """Return the acknowledged writes in each of the last ``bins`` intervals of ``bin_s`` seconds, oldest first."""
         end = time.monotonic()
         edges = [bisect_left(self.writer.acknowledged_at, end - bin_s * number) for number in range(bins, -1, -1)]
         return [later - earlier for earlier, later in pairwise(edges)]
 
     def read_back(self, *, deadline_s: float = 30.0) -> Verdict:
-        """Read all keys linearizably, and compare them with the recorded writes. Call `stop` first, so that no writes
-        are in progress.
-
-        Raises:
-            RequestError: the keys cannot be read.
-        """
+        """After `stop`, read all keys linearizably and compare them with the recorded writes. Raises RequestError."""
         assert not self.writer.is_running, "stop writing before you judge"
         there = self._call(self._read_all(), deadline_s)
         unknown_applied = sum(there.get(key) == value for key, value in self._unknown.items())

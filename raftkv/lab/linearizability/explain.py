@@ -1,9 +1,7 @@
 """Explains why a history is not linearizable, with as few operations as possible.
 
-First, this module finds the first response that contradicts the operations before it. To find this response, the module
-searches for the shortest beginning of the history that has no valid order. To shorten the explanation, the module then
-removes reads, and also writes whose values were never read. It removes an operation only if the remaining operations
-still have no valid order.
+The shortest prefix without a valid order ends with the first response that contradicts the operations before it. Reads,
+and writes whose values were never read, are then removed from it as long as the rest still has no valid order.
 """
 
 from __future__ import annotations
@@ -27,9 +25,7 @@ def explain_revisions(conflict: Conflict) -> str:
 
 
 def explain_search(component: Component, normals: Sequence[Normal], failed: Search, *, deadline: float) -> str:
-    """Name the operation that does not fit into any valid order, and list operations that prove this. The function
-    removes unnecessary operations from the list until the time ``deadline``.
-    """
+    """Name the operation that fits no valid order, with a proof that is shortened until ``deadline``."""
     shrinker = _Shrinker(component, deadline)
     window, failed = shrinker.shortest_beginning(list(normals), failed)
     window, failed = shrinker.thinned(window, failed)
@@ -59,9 +55,7 @@ class _Shrinker:
         self._deadline = deadline
 
     def shortest_beginning(self, normals: list[Normal], failed: Search) -> tuple[list[Normal], Search]:
-        """Use bisection to find the shortest prefix of the history that has no valid order. Bisection works because
-        every prefix of a linearizable history is linearizable.
-        """
+        """Bisect for the shortest prefix without a valid order: prefixes of a linearizable history have one."""
         ends = sorted(normal.returned for normal in normals if normal.required)
         outcomes: dict[int, tuple[list[Normal], Search]] = {len(ends) - 1: (normals, failed)}
 
@@ -77,9 +71,7 @@ class _Shrinker:
         return outcomes.get(shortest, (normals, failed))
 
     def thinned(self, normals: list[Normal], failed: Search) -> tuple[list[Normal], Search]:
-        """Remove operations as long as the remaining history still has no valid order. The method first removes many
-        operations at once, and later single operations.
-        """
+        """Remove operations, first many at once and then singly, while the rest still has no valid order."""
         size = max(1, len(normals) // 2)
         while size:
             position = 0
@@ -94,8 +86,8 @@ class _Shrinker:
         return normals, failed
 
     def _without(self, normals: list[Normal], first: int, last: int) -> list[Normal]:
-        """Return the history without the operations from ``first`` up to but not including ``last``. Some operations in
-        this range stay in the history, because a correct history could look wrong without them.
+        """Return the history without the operations ``first:last``, except those that a correct history needs in order
+        not to look wrong.
         """
         if any(normal.blind for normal in normals):
             observed = None
@@ -131,9 +123,7 @@ def _may_be_left_out(normal: Normal, observed: set[str] | None) -> bool:
 
 
 def _until(normals: Sequence[Normal], end: float) -> list[Normal]:
-    """Return the part of the history that was recorded up to the time ``end``. Writes that were still in progress at
-    ``end`` have an unknown outcome.
-    """
+    """Return the history up to the time ``end``. Writes that were in progress then have an unknown outcome."""
     beginning = []
     for normal in normals:
         if normal.returned <= end:

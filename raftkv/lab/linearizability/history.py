@@ -45,9 +45,7 @@ UNKNOWN = math.inf  # Stands for the return time of an operation that has no res
 
 
 class HistoryError(ValueError):
-    """The history violates a rule of the file format, and cannot be checked. The error message contains the line
-    number.
-    """
+    """The history violates the file format, and cannot be checked. The message has the line number."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,9 +119,7 @@ class Operation:
 
 
 class Recorder:
-    """Records the operations of several clients. Several threads and tasks may use the same recorder. The operations
-    are recorded in the order of their responses.
-    """
+    """Records operations in the order of their responses. Threads and tasks may share it."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -137,9 +133,7 @@ class Recorder:
             return tuple(self._operations)
 
     def now(self) -> float:
-        """Return the current time. The caller later passes this time to the recorder, as the time of the operation's
-        call. Call ``now()`` first, and send the request afterwards.
-        """
+        """Return the time of a call. Take it before the request is sent."""
         return self._clock()
 
     def returned(self, client: str, call: float, op: str, args: Mapping[str, Any], result: Mapping[str, Any]) -> None:
@@ -151,9 +145,7 @@ class Recorder:
         self._add(client, call, self._clock(), op, args, {"error": error})
 
     def never_returned(self, client: str, call: float, op: str, args: Mapping[str, Any]) -> None:
-        """Record an operation with an unknown outcome. After an operation with an unknown outcome, the client must
-        continue with another client ID.
-        """
+        """Record an operation with an unknown outcome. The client must continue with another client ID."""
         self._add(client, call, UNKNOWN, op, args, None)
 
     def _add(

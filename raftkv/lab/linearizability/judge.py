@@ -70,9 +70,7 @@ class Verdict:
 
     @property
     def judgement(self) -> Judgement:
-        """The overall result of the check by revisions and the check by search. If at least one check found a
-        violation, the overall result is a violation. Otherwise, the overall result is the result of the search.
-        """
+        """A violation if either check found one, and otherwise the result of the search."""
         both = (self.by_search, self.by_revisions)
         if Judgement.VIOLATION in both:
             return Judgement.VIOLATION
@@ -150,9 +148,7 @@ def _search_all(
 def _groups(
     keys: Sequence[str], normals: Sequence[Normal], touches: dict[int, set[str]]
 ) -> list[tuple[Component, list[Normal]]]:
-    """Divide the keys into groups, and return each group with its operations. All keys that one operation uses are in
-    the same group. Groups with a common key are merged.
-    """
+    """Group the keys so that each operation uses only one group, and return each group with its operations."""
     parent = {key: key for key in keys}
 
     def root(key: str) -> str:
@@ -177,9 +173,7 @@ def _groups(
 
 
 def _relevant(normals: Sequence[Normal]) -> list[Normal]:
-    """Remove writes with an unknown outcome that no other operation can have observed, because they can be treated as
-    not applied.
-    """
+    """Remove writes of unknown outcome that nothing can have observed, which can be treated as not applied."""
     if any(normal.blind for normal in normals):
         return list(normals)
     observed = {value for normal in normals for value in normal.observed()}

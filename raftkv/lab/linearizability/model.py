@@ -18,9 +18,7 @@ from raftkv.lab.linearizability.history import HistoryError, Operation
 
 State = tuple[str | None, ...]
 Transition = Callable[[State], State | None]
-"""A function that applies an operation to a state of the store, and returns the new state. The function returns None if
-the operation's recorded response is impossible in the old state.
-"""
+"""Applies an operation, and returns the new state, or None if its response is impossible in the old one."""
 
 
 class Item(NamedTuple):
@@ -229,9 +227,7 @@ def _many(items: Iterable[Sequence[Any]]) -> tuple[Item, ...]:
 
 
 class Component:
-    """A model of the store that is limited to one group of keys. The model computes how operations change the values of
-    these keys. No operation uses both a key of this group and a key of another group.
-    """
+    """A model of the store for one group of keys. No operation uses keys of two groups."""
 
     def __init__(self, keys: Iterable[str]) -> None:
         self.keys = sorted(keys)
@@ -239,9 +235,6 @@ class Component:
         self.empty: State = (None,) * len(self.keys)
 
     def transition(self, normal: Normal) -> Transition:
-        """Return a function that applies an operation to a state of the store, and returns the new state. The function
-        returns None if the recorded response is impossible in the old state.
-        """
         command, observation = normal.command, normal.observation
         when = [(self._slots[key], value) for key, value in command.when]
         succeeded = None if observation is None else observation.succeeded
@@ -270,9 +263,7 @@ class Component:
 
 
 class _Compiled:
-    """An action, together with the positions of its keys in the tuple `State`. The first key has the position
-    ``first``, and the last key has the position ``last - 1``.
-    """
+    """An action, with the positions ``first:last`` of its keys in the tuple `State`."""
 
     __slots__ = ("deleted", "first", "fits", "last", "seen", "writes", "written")
 

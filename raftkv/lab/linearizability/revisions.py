@@ -1,19 +1,16 @@
-"""Checks whether a history is linearizable, based on the revisions in the responses. The revisions already show the
-order of the writes, so this check does not have to search for a valid order.
+"""Checks a history by the revisions in its responses, which show the order of the writes without a search.
 
-Every response of the etcd API has a revision. A linearizable history follows these rules.
+A linearizable history follows these rules.
 
 - Every write has its own revision.
-- If an operation returned before a write was called, the operation has a smaller revision than the write.
-- If an operation returned before a read was called, the operation does not have a greater revision than the read.
+- An operation that returned before a write was called has a smaller revision than the write.
+- An operation that returned before a read was called has no greater revision than the read.
 - A response at revision R shows the state at R: for each key, the last write up to R.
 
-If the outcome of a write is unknown but its value was read, the write was applied at the revision that the read shows.
-If the outcome of a write is unknown and its value was never read, the write could have any revision that does not
-belong to a known write. A response is accepted if a write with an unknown outcome could explain it. The check of the
-revisions might miss a violation, but it never reports a violation that does not exist. The check in ``search.py`` finds
-every violation, and does not use revisions. ``search.py`` and ``revisions.py`` share no code, so that a bug in one of
-them does not affect the other.
+A write of unknown outcome whose value was read was applied at the revision that the read shows. Otherwise it could have
+any revision that no known write has, and every response that it could explain is accepted. This check might therefore
+miss a violation, but never reports a false one. ``search.py`` finds every violation without revisions. The two share no
+code, so that a bug in one does not affect the other.
 """
 
 from __future__ import annotations
@@ -36,9 +33,7 @@ class Conflict:
 
 @dataclass(slots=True)
 class _Write:
-    """The write that created a revision. ``effects`` contains the new value of each changed key, or None if the key was
-    deleted.
-    """
+    """The write that created a revision. ``effects`` has the new value of each changed key, or None if deleted."""
 
     normal: Normal
     effects: dict[str, str | None] = field(default_factory=dict)
@@ -87,9 +82,7 @@ class _Oracle:
                 yield from self._place(_revision_of(normal), normal, effects)
 
     def place_seen(self) -> Iterator[Conflict]:
-        """Use the responses of reads to find the revisions of writes. A response shows at which revision each value was
-        written.
-        """
+        """Find the revisions of writes from the reads that saw their values."""
         for normal in self._normals:
             for item in _items(normal):
                 yield from self._judge_item(normal, item)
@@ -147,9 +140,7 @@ class _Oracle:
     # Time
 
     def real_time(self) -> Iterator[Conflict]:
-        """Check that the revisions agree with the times at which the operations were called and returned. If operation
-        A returned before operation B was called, B's revision must not be smaller than A's revision.
-        """
+        """Check that an operation has no smaller revision than any that returned before its call."""
         returned = sorted(self._told, key=lambda normal: normal.returned)
         position = 0
         highest: Normal | None = None
@@ -226,9 +217,7 @@ class _Oracle:
                 yield Conflict(text, (*self._last_writer(key, base), normal))
 
     def _possible(self, key: str, at: int, reader: Normal) -> set[str | None]:
-        """Return all values that a key can have had at a revision. A key has more than one possible value only if the
-        history does not show whether a write to the key was applied.
-        """
+        """Return the values that a key can have had at a revision: several if a write may have been applied."""
         revisions = self._by_key.get(key, [])
         position = bisect_right(revisions, at)
         last = revisions[position - 1] if position else 0
@@ -254,10 +243,7 @@ class _Oracle:
         return (self._writes[revisions[position - 1]].normal,) if position else ()
 
     def unowned(self) -> Conflict | None:
-        """Check that each revision of the store was created by a write in the history. A revision without a known write
-        must belong to a write whose revision is unknown. The history is wrong if there are too few writes with an
-        unknown revision.
-        """
+        """Check that there are enough writes of unknown revision for the revisions without a known write."""
         if not self._revisions:
             return None
         seen = [_revision_of(normal) for normal in self._told] + self._revisions
@@ -293,9 +279,7 @@ def _items(normal: Normal) -> Iterator[Item]:
 
 
 def _effects(normal: Normal) -> dict[str, str | None]:
-    """Return the changes that an acknowledged operation has made. If the response to a deletion does not name the
-    deleted keys, the result does not contain them.
-    """
+    """Return the changes of an acknowledged operation, without deleted keys that its response does not name."""
     assert normal.observation is not None, f"#{normal.operation.number} has no answer"
     effects: dict[str, str | None] = {}
     for action, answer in zip(
@@ -330,9 +314,7 @@ def _changes(action: Action, key: str) -> bool:
 
 
 def _effects_of_value(normal: Normal, value: str) -> dict[str, str | None]:
-    """Return all keys and values that an operation has written together with ``value``. The operation's own response is
-    unknown.
-    """
+    """Return the keys and values that an operation without a response wrote together with ``value``."""
     branch = normal.command.then if any(a.value == value for a in normal.command.then) else normal.command.otherwise
     return {action.key: action.value for action in branch if action.kind == "put"}
 

@@ -26,9 +26,7 @@ _LOOKS_AT_CLOCK_EVERY = 256
 
 
 class LimitReached(Exception):
-    """The search has reached a limit of time or memory. An aborted search proves nothing, and must not count as a
-    success.
-    """
+    """The search ran out of time or memory. This proves nothing, and must not count as a success."""
 
 
 @dataclass(kw_only=True)
@@ -136,9 +134,7 @@ class _Finder:
         return _Frame(state, first, mask, unknowns, placed, iter(self._choices(first, mask, unknowns)))
 
     def _choices(self, first: int, mask: int, unknowns: int) -> list[tuple[int, bool]]:
-        """Return the operations that can come next in a valid order. An operation can come next only if all operations
-        that returned before its call are already in the order.
-        """
+        """Return the operations that can come next: all that returned before their call are already placed."""
         bound = float("inf")
         candidates = []
         for number in range(first, len(self._required)):
@@ -185,9 +181,7 @@ class _Finder:
         return True
 
     def _due(self, frame: _Frame) -> Normal:
-        """Return the operation with the earliest response among those that have no place in the order yet. Operations
-        that were called after the earliest response can only come later in the order.
-        """
+        """Return the unplaced operation with the earliest response. Operations called after it must come later."""
         left = [n for n in range(frame.first, len(self._required)) if not frame.mask >> (n - frame.first) & 1]
         return self._required[min(left, key=lambda number: self._returns[number])]
 
