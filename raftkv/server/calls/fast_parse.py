@@ -37,8 +37,8 @@ def plain_key(raw: bytes) -> bytes | None:
     return None
 
 
-def is_plain_put(raw: bytes) -> bool:
-    """Return whether a serialized PutRequest contains only a key and a value."""
+def has_only_key_and_value(raw: bytes) -> bool:
+    """Return whether a serialized PutRequest is a short key and a value, so that it is valid without further checks."""
     if len(raw) < 2 or raw[0] != KEY_TAG or not 0 < raw[1] < 0x80:
         return False
     at = 2 + raw[1]

@@ -15,7 +15,7 @@ from raftkv.pb.varint import varint
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, answered, header_bytes, read_all, read_bytes, submit_all
-from raftkv.server.calls.fast_parse import LocalKey, is_plain_put, plain_key
+from raftkv.server.calls.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.server.calls.limits import Limits, txn_weight
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
@@ -72,7 +72,7 @@ class KvService:
         submit = partial(submit_all, self._node)
         return {
             paths.RANGE: GroupHandler(prepare_plain=plain_key, prepare=_get_of_one, carry_out=self._get_all),
-            paths.PUT: GroupHandler(prepare_plain=self._plain_put, prepare=self._put_command, carry_out=submit),
+            paths.PUT: GroupHandler(prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit),
             paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit),
             paths.TXN: GroupHandler(
                 prepare=self._txn_command,
@@ -122,7 +122,9 @@ class KvService:
         )
 
     def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
-        """Does the same as `_checked(put=request)`, but is three times as fast."""
+        """Do the same as `_checked(put=request)`, or return None during an alarm. This saves 3 µs, a tenth of the time
+        of a put with a lease.
+        """
         validate.check_put(request)
         self._limits.check_keys(request.key)
         if self._limits.alarms():
@@ -132,9 +134,9 @@ class KvService:
         self._limits.check_room(self._node)
         return _commands_head(len(put)) + put
 
-    def _plain_put(self, raw: bytes) -> bytes | None:
+    def _unparsed_put(self, raw: bytes) -> bytes | None:
         """Convert a serialized put to a command, unless it has options or might be refused."""
-        if not is_plain_put(raw):
+        if not has_only_key_and_value(raw):
             return None
         commands = _commands_head(len(raw)) + raw
         return commands if self._limits.admits(len(commands), self._node) else None

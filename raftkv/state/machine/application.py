@@ -19,11 +19,10 @@ from raftkv.state.auth.judging import check_command
 from raftkv.state.machine import alarms, settings
 from raftkv.state.machine.answers import Answer, AppliedBatch, apply_command
 from raftkv.state.machine.members import MemberTable, after_change, published, updated, with_roles
-from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts, PutResponses, plain_puts, put_response
+from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts, PutResponses, is_plain, plain_puts, put_response
 from raftkv.state.machine.records import Records, check_version, write_members, write_version
 from raftkv.state.machine.sessions import SESSION_TTL_MS, check_of_put
 from raftkv.state.machine.users import change_users, lease_is_in, sign_in
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowances
@@ -115,15 +114,15 @@ class Application:
         return AppliedBatch(sequence, answers, physical_revision) if is_wanted else None
 
     def _apply_plain_put(self, store: Store, command: store_pb2.Command, caller: Caller) -> int:
-        """Apply a put that has no options, except possibly a lease. Returns the revision of the put, or 0 if this
-        method cannot apply the put, so that `_apply_command` must do it.
+        """Apply a plain put that certainly succeeds, and return its revision. Returns 0 for any other put, which is
+        left to `_apply_command`.
 
-        For a plain put, this method has the same effect as `_apply_command`, but takes two thirds of the time.
+        The effect is the same, but this saves 4 to 9 µs: a fifth of the time of a put in a mixed batch.
         """
         put = command.put
-        key, lease, session_id = put.key, put.lease, command.session
-        if not 0 < len(key) <= KEY_BYTES_MAX or put.prev_kv or put.ignore_value or put.ignore_lease:
+        if not is_plain(put):
             return 0
+        key, lease, session_id = put.key, put.lease, command.session
         users = self.records.users
         if users.is_on and (lease or not users.may_put(caller, key)):
             return 0

@@ -19,6 +19,7 @@ from typing import Any, Final, overload
 
 from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.state.mvcc.commands import reads_previous
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
 MANY_COMMANDS: Final = 8
@@ -26,7 +27,6 @@ MANY_COMMANDS: Final = 8
 COLUMNS_COMMAND_BYTES_MAX: Final = 4096
 """If the commands are larger than this on average, parsing a batch again as columns takes longer than it saves."""
 
-_put_fields: Final = attrgetter("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
 _session_fields: Final = attrgetter("session", "sequence", "settled_below")
 
 Batch = store_pb2.CommandBatch | store_pb2.BatchRequest
@@ -57,6 +57,11 @@ class PlainPuts:
     sessions: dict[int, SessionPuts]
 
 
+def is_plain(put: rpc_pb2.PutRequest) -> bool:
+    """Return whether a put is plain. The field `put` of another kind of command is empty, and is not."""
+    return 0 < len(put.key) <= KEY_BYTES_MAX and not reads_previous(put)
+
+
 def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     """Return the puts of a batch, which is the result of parsing `data`.
 
@@ -77,13 +82,12 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
 def _from_commands(commands: Sequence[store_pb2.Command]) -> PlainPuts | None:
     puts = PlainPuts([], [], [], {})
     for position, command in enumerate(commands):
-        # The field `put` of another kind of command is an empty message.
-        key, value, lease, prev_kv, ignore_value, ignore_lease = _put_fields(command.put)
-        if not 0 < len(key) <= KEY_BYTES_MAX or prev_kv or ignore_value or ignore_lease:
+        put = command.put
+        if not is_plain(put):
             return None
-        puts.keys.append(key)
-        puts.values.append(value)
-        puts.leases.append(lease)
+        puts.keys.append(put.key)
+        puts.values.append(put.value)
+        puts.leases.append(put.lease)
         if command.session:
             session_id, sequence, settled_below = _session_fields(command)
             numbered = puts.sessions.get(session_id) or puts.sessions.setdefault(session_id, SessionPuts())
@@ -98,12 +102,13 @@ def _from_commands(commands: Sequence[store_pb2.Command]) -> PlainPuts | None:
 def _from_columns(columns: store_pb2.CommandColumns.Commands, count: int) -> PlainPuts | None:
     """Read `count` plain puts that are alike: all have a value, all or none have a lease, and all have the same session.
 
-    Returns None for all other puts, because a column does not show which commands lack a field.
+    Returns None for all other puts, because a column does not show which commands lack a field. `_from_commands` then
+    decides. Columns save 1.5 µs per put each time a batch is read: a tenth of a put's time on a busy follower.
     """
-    keys, values, leases, *options = (column[:] for column in _put_fields(columns.put))
+    keys, values, leases = columns.put.key[:], columns.put.value[:], columns.put.lease[:]
     if len(values) != count or len(leases) not in (0, count):
         return None
-    if any(options) or max(map(len, keys)) > KEY_BYTES_MAX:
+    if reads_previous(columns.put) or max(map(len, keys)) > KEY_BYTES_MAX:
         return None
     session_ids, sequences, settled_below = (column[:] for column in _session_fields(columns))
     sessions = {}

@@ -32,7 +32,7 @@ from raftkv.errors import (
     InvalidArgument,
     NotFound,
 )
-from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
 from raftkv.pb.varint import varint
 from raftkv.state.mvcc.responses import (
     DELETE_RANGE_TAG,
@@ -67,11 +67,7 @@ def put(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> rpc_pb2.P
     """Raises: NotFound if the lease does not exist. InvalidArgument if the key is invalid, or if the put must keep the
     previous value of a key that does not exist.
     """
-    key = request.key
-    if not store.takes(key):
-        raise _bad_key(key)
-    if request.lease and not store.leases.exists(request.lease):
-        raise NotFound(LEASE_NOT_FOUND)
+    _check_put(store, request.key, request.lease)
     response = _put(store, request, wanted)
     revision = store.end_write()
     if response is not None:
@@ -79,12 +75,17 @@ def put(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> rpc_pb2.P
     return response
 
 
+def reads_previous(request: rpc_pb2.PutRequest | store_pb2.CommandColumns.Puts) -> bool:
+    """Return whether a put, or any of several, has an option. Every option needs the previous version of the key."""
+    return bool(request.prev_kv or request.ignore_value or request.ignore_lease)
+
+
 def _put(store: Store, request: rpc_pb2.PutRequest, wanted: bool) -> rpc_pb2.PutResponse | None:
     """Apply a put, which can be one of several changes in the current write. If this function raises an error, the
     store is unchanged.
     """
     key = request.key
-    if not (request.prev_kv or request.ignore_value or request.ignore_lease):
+    if not reads_previous(request):
         store.put(key, request.value, request.lease)
         return _new_put_response() if wanted else None
     packed = store.latest(key)
@@ -102,8 +103,13 @@ def _put(store: Store, request: rpc_pb2.PutRequest, wanted: bool) -> rpc_pb2.Put
     return rpc_pb2.PutResponse(prev_kv=previous if request.prev_kv else None)
 
 
-def _bad_key(key: bytes) -> InvalidArgument:
-    return InvalidArgument(KEY_TOO_LONG.format(limit=KEY_BYTES_MAX) if key else KEY_NOT_PROVIDED)
+def _check_put(store: Store, key: bytes, lease: int, *, needs_previous: bool = False) -> None:
+    if not store.takes(key):
+        raise InvalidArgument(KEY_TOO_LONG.format(limit=KEY_BYTES_MAX) if key else KEY_NOT_PROVIDED)
+    if needs_previous and store.latest(key) is None:
+        raise InvalidArgument(KEY_NOT_FOUND)
+    if lease and not store.leases.exists(lease):
+        raise NotFound(LEASE_NOT_FOUND)
 
 
 # --- delete -----------------------------------------------------------------------------------------------------------
@@ -319,8 +325,7 @@ def _plan(store: Store, request: rpc_pb2.TxnRequest, work: Allowance) -> Steps[_
         kind = operation.WhichOneof("request")
         if kind == "request_put":
             put = operation.request_put
-            needs_previous = put.prev_kv or put.ignore_value or put.ignore_lease
-            steps.append(put if needs_previous else (put.key, put.value, put.lease))
+            steps.append(put if reads_previous(put) else (put.key, put.value, put.lease))
         elif kind == "request_txn":
             steps.append((yield from _plan(store, operation.request_txn, work)))
         else:
@@ -335,15 +340,6 @@ def _flat(plan: _Plan) -> Iterator[_Step]:
             yield from _flat(step)
         else:
             yield step
-
-
-def _check_put(store: Store, key: bytes, lease: int, *, needs_previous: bool = False) -> None:
-    if not store.takes(key):
-        raise _bad_key(key)
-    if needs_previous and store.latest(key) is None:
-        raise InvalidArgument(KEY_NOT_FOUND)
-    if lease and not store.leases.exists(lease):
-        raise NotFound(LEASE_NOT_FOUND)
 
 
 def check_range(store: Store, request: rpc_pb2.RangeRequest, present: int) -> None:

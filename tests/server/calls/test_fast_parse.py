@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.pb.rpc_pb2 import PutRequest, RangeRequest
-from raftkv.server.calls.fast_parse import LocalKey, is_plain_put, plain_key
+from raftkv.server.calls.fast_parse import LocalKey, has_only_key_and_value, plain_key
 
 KEYS = [b"k", b"\x38\x01", b"k\x38\x01", b"x" * 125, b"x" * 126, b"x" * 127, b"x" * 128]
 
@@ -31,6 +31,6 @@ def test_a_range_request_with_other_options_is_parsed(options: dict[str, object]
 
 @pytest.mark.parametrize("size", [0, 1, 127, 128, 5000, 20_000])
 def test_only_puts_of_a_key_and_a_value_are_plain(size: int) -> None:
-    assert is_plain_put(PutRequest(key=b"k", value=bytes(size)).SerializeToString()) == (0 < size < 0x4000)
-    assert not is_plain_put(PutRequest(key=b"k", value=bytes(size), lease=1).SerializeToString())
-    assert not is_plain_put(PutRequest(key=b"k", value=bytes(size), prev_kv=True).SerializeToString())
+    assert has_only_key_and_value(PutRequest(key=b"k", value=bytes(size)).SerializeToString()) == (0 < size < 0x4000)
+    assert not has_only_key_and_value(PutRequest(key=b"k", value=bytes(size), lease=1).SerializeToString())
+    assert not has_only_key_and_value(PutRequest(key=b"k", value=bytes(size), prev_kv=True).SerializeToString())
