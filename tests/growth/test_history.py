@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.pb import rpc_pb2
-from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.store import Store
 from tests.growth.cost import RATIO_MAX, growth
+from tests.state.mvcc.support import apply_delete
 
 
 def test_reading_one_deletion_of_many_keys_takes_linear_time(tmp_path_factory: pytest.TempPathFactory) -> None:
@@ -20,7 +20,7 @@ def test_reading_one_deletion_of_many_keys_takes_linear_time(tmp_path_factory: p
         for number in range(keys):
             store.put(b"%08d" % number, b"", 0)
         store.end_write()
-        commands.delete_range(store, rpc_pb2.DeleteRangeRequest(key=b"\0", range_end=b"\0"), wanted=False)
+        apply_delete(store, rpc_pb2.DeleteRangeRequest(key=b"\0", range_end=b"\0"), wanted=False)
 
         def read() -> None:
             reader = ChangeReader(first)

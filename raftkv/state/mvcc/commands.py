@@ -46,9 +46,9 @@ from raftkv.state.mvcc.responses import (
 )
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, NO_LEASE, VERSION, VERSION_LEASE
 from raftkv.state.mvcc.selection import Slice
-from raftkv.state.mvcc.steps import Steps, result_of
+from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Put, Store
-from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
+from raftkv.state.mvcc.work_limit import Allowance
 
 _unpack_version = VERSION.unpack
 _parse_key_value = mvcc_pb2.KeyValue.FromString
@@ -115,34 +115,15 @@ def _check_put(store: Store, key: bytes, lease: int, *, needs_previous: bool = F
 # --- delete -----------------------------------------------------------------------------------------------------------
 
 
-def delete_range(
-    store: Store,
-    request: rpc_pb2.DeleteRangeRequest,
-    *,
-    wanted: bool,
-    work: Allowance | None = None,
-    answers: Allowance | None = None,
-) -> rpc_pb2.DeleteRangeResponse | None:
-    """Delete keys. If no key is in the range, nothing is deleted, and the store's revision stays the same.
+def delete_range_in_steps(
+    store: Store, request: rpc_pb2.DeleteRangeRequest, *, wanted: bool, work: Allowance, answers: Allowance
+) -> Steps[rpc_pb2.DeleteRangeResponse | LargeResponse | None]:
+    """Delete keys, in steps (`Store.in_steps`). If the range is empty, the store's revision stays the same.
 
     Raises:
         ResourceExhausted: either the keys were deleted, but the response is too large, or nothing was deleted, because
             earlier commands in the log entry have used up the work limit (`work_limit`).
     """
-    response = result_of(delete_range_in_steps(store, request, wanted=wanted, work=work, answers=answers))
-    return _as_message(response, rpc_pb2.DeleteRangeResponse)
-
-
-def delete_range_in_steps(
-    store: Store,
-    request: rpc_pb2.DeleteRangeRequest,
-    *,
-    wanted: bool,
-    work: Allowance | None = None,
-    answers: Allowance | None = None,
-) -> Steps[rpc_pb2.DeleteRangeResponse | LargeResponse | None]:
-    """Do the same as `delete_range`, but as a generator that yields between two steps (`Store.in_steps`)."""
-    answers, work = answers or Allowance(), work or Allowance()
     if request.range_end:
         work.check_left()
     deleted, previous = yield from _delete_range(store, request, wanted, work, answers)
@@ -224,16 +205,11 @@ key, and None for an operation without effect.
 """
 
 
-def txn(
-    store: Store,
-    request: rpc_pb2.TxnRequest,
-    *,
-    wanted: bool,
-    work: Allowance | None = None,
-    answers: Allowance | None = None,
-) -> rpc_pb2.TxnResponse | None:
-    """Apply a txn. All changes of a txn get the same revision, and a read in the txn sees the changes that the txn has
-    made before.
+def txn_in_steps(
+    store: Store, request: rpc_pb2.TxnRequest, *, wanted: bool, work: Allowance, answers: Allowance
+) -> Steps[rpc_pb2.TxnResponse | LargeResponse | None]:
+    """Apply a txn, in steps (`Store.in_steps`). All its changes get the same revision, and its reads see its earlier
+    changes.
 
     Raises:
         InvalidArgument, NotFound: a put that the txn would execute is invalid, or the comparisons or deletions exceed
@@ -243,20 +219,6 @@ def txn(
         ResourceExhausted: either the txn was applied, but the response is too large, or the txn was not applied,
             because earlier commands in the log entry have used up the work limit (`work_limit`).
     """
-    response = result_of(txn_in_steps(store, request, wanted=wanted, work=work, answers=answers))
-    return _as_message(response, rpc_pb2.TxnResponse)
-
-
-def txn_in_steps(
-    store: Store,
-    request: rpc_pb2.TxnRequest,
-    *,
-    wanted: bool,
-    work: Allowance | None = None,
-    answers: Allowance | None = None,
-) -> Steps[rpc_pb2.TxnResponse | LargeResponse | None]:
-    """Do the same as `txn`, but as a generator that yields between two steps (`Store.in_steps`)."""
-    work, answers = work or Allowance(COMPARED_BYTES_MAX), answers or Allowance()
     work.begin()
     plan = yield from _plan(store, request, work)
     steps = list(_flat(plan))
@@ -295,10 +257,6 @@ def _completed(response: _M, rest: ResponseParts | None, revision: int) -> _M | 
         return LargeResponse([response.SerializeToString(), *pieces], revision)
     response.MergeFromString(b"".join(pieces))
     return response
-
-
-def _as_message(response: _M | LargeResponse | None, kind: type[_M]) -> _M | None:
-    return kind.FromString(b"".join(response.parts)) if isinstance(response, LargeResponse) else response
 
 
 def is_readonly(request: rpc_pb2.TxnRequest) -> bool:

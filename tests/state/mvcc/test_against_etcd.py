@@ -22,6 +22,7 @@ from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete, apply_txn
 from tests.support import WAIT_S
 
 KEYS = [b"a", b"b", b"c", b"aa", b"ab", b"b\0", b"\0", b"\xff", b"\xff\xff", b"k1", b"k2", b"k3", b"k4"]
@@ -78,10 +79,10 @@ class Ours:
                 return commands.put(self.store, request, wanted=True)
             case "KV/DeleteRange":
                 validate.check_delete_range(request)
-                return commands.delete_range(self.store, request, wanted=True)
+                return apply_delete(self.store, request, wanted=True)
             case "KV/Txn":
                 validate.check_txn(request)
-                return commands.txn(self.store, request, wanted=True)
+                return apply_txn(self.store, request, wanted=True)
             case "KV/Compact":
                 return commands.compact(self.store, request, wanted=True)
             case "Maintenance/HashKV":

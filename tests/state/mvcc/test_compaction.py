@@ -13,6 +13,7 @@ from raftkv.state.mvcc.compaction import SLICE_BYTES, compact_some
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete, apply_txn
 
 MAP_BYTES = 1 << 26
 
@@ -22,7 +23,7 @@ def put(store: Store, key: bytes, value: bytes = b"v") -> None:
 
 
 def delete(store: Store, key: bytes, range_end: bytes = b"") -> None:
-    commands.delete_range(store, rpc.DeleteRangeRequest(key=key, range_end=range_end), wanted=False)
+    apply_delete(store, rpc.DeleteRangeRequest(key=key, range_end=range_end), wanted=False)
 
 
 def compact(store: Store, revision: int) -> None:
@@ -85,7 +86,7 @@ def test_changes_of_the_compact_revision_stay_until_the_next_compaction(
         put(store, key)
     replaced = rpc.RequestOp(request_put=rpc.PutRequest(key=b"b"))
     emptied = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=b"a", range_end=b"d"))
-    commands.txn(store, rpc.TxnRequest(success=[emptied, replaced]), wanted=False)
+    apply_txn(store, rpc.TxnRequest(success=[emptied, replaced]), wanted=False)
     compact(store, 5)
     while compact_some(store, records=size):
         pass
@@ -162,7 +163,7 @@ def live_through(store: Store) -> None:
         if number % 11 == 0:
             replaced = rpc.RequestOp(request_put=rpc.PutRequest(key=b"k1"))
             emptied = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=b"k", range_end=b"l"))
-            commands.txn(store, rpc.TxnRequest(success=[emptied, replaced]), wanted=False)
+            apply_txn(store, rpc.TxnRequest(success=[emptied, replaced]), wanted=False)
     compact(store, store.revision - 40)
 
 

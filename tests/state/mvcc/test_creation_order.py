@@ -12,6 +12,7 @@ from raftkv.state.mvcc import commands, creation_order
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete
 from tests.state.mvcc.test_key_blocks import looked_at
 
 QUEUE = (b"q/", b"q0")
@@ -79,8 +80,8 @@ def test_writes_during_the_first_search_are_remembered(store: Store) -> None:
         enter(store, number)
     search = read_range_slices(store, last_before(store.revision), slice_keys=10)
     next(search)
-    commands.delete_range(store, rpc.DeleteRangeRequest(key=b"q/%06d" % (count - 1)), wanted=False)
-    commands.delete_range(store, rpc.DeleteRangeRequest(key=b"q/%06d" % 0), wanted=False)
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % (count - 1)), wanted=False)
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % 0), wanted=False)
     last = enter(store, count)
     assert list(search)
 
@@ -97,9 +98,7 @@ def test_a_search_after_the_deletion_of_a_range_finds_the_last_key_that_is_left(
         enter(store, number)
     read_range(store, last_before(store.revision))
 
-    commands.delete_range(
-        store, rpc.DeleteRangeRequest(key=b"q/%06d" % (count - deleted), range_end=QUEUE[1]), wanted=False
-    )
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % (count - deleted), range_end=QUEUE[1]), wanted=False)
 
     answer = rpc.RangeResponse.FromString(read_range(store, last_before(store.revision)))
     assert ([found.key for found in answer.kvs], answer.count) == ([b"q/%06d" % (count - deleted - 1)], count - deleted)
@@ -112,7 +111,7 @@ def test_a_search_during_which_a_range_is_deleted_is_not_remembered(store: Store
     search = read_range_slices(store, last_before(store.revision), slice_keys=10)
     next(search)
 
-    commands.delete_range(store, rpc.DeleteRangeRequest(key=QUEUE[0], range_end=QUEUE[1]), wanted=False)
+    apply_delete(store, rpc.DeleteRangeRequest(key=QUEUE[0], range_end=QUEUE[1]), wanted=False)
     last = enter(store, count)
     assert list(search)
 

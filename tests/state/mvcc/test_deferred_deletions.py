@@ -16,6 +16,7 @@ from raftkv.state.mvcc.history import Change, ChangeReader
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.reading import read_range
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete, apply_txn
 
 ALL = rpc.RangeRequest(key=b"\0", range_end=b"\0")
 
@@ -33,7 +34,7 @@ def put(to: Store, *numbers: int, together: bool = False, lease: int = 0) -> Non
     puts = [rpc.PutRequest(key=key_of(number), value=b"v", lease=lease) for number in numbers]
     if together:
         operations = [rpc.RequestOp(request_put=one) for one in puts]
-        commands.txn(to, rpc.TxnRequest(success=operations), wanted=False)
+        apply_txn(to, rpc.TxnRequest(success=operations), wanted=False)
         return
     for one in puts:
         commands.put(to, one, wanted=False)
@@ -46,7 +47,7 @@ def key_of(number: int) -> bytes:
 
 def delete(to: Store, first: int, end: int) -> int:
     request = rpc.DeleteRangeRequest(key=b"k/%05d" % first, range_end=b"k/%05d" % end)
-    answer = commands.delete_range(to, request, wanted=True)
+    answer = apply_delete(to, request, wanted=True)
     assert answer is not None
     return answer.deleted
 

@@ -17,6 +17,7 @@ from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.history import ChangeReader, ChangeSlice
 from raftkv.state.mvcc.schema import REVISION
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete, apply_txn
 
 Seen = tuple[int, bytes, bool]
 
@@ -33,7 +34,7 @@ def put(store: Store, key: bytes, value: bytes = b"v") -> None:
 
 
 def delete(store: Store, key: bytes, end: bytes = b"") -> None:
-    commands.delete_range(store, rpc_pb2.DeleteRangeRequest(key=key, range_end=end), wanted=False)
+    apply_delete(store, rpc_pb2.DeleteRangeRequest(key=key, range_end=end), wanted=False)
 
 
 def compact(store: Store, revision: int) -> None:
@@ -134,7 +135,7 @@ def test_a_key_recreated_within_a_txn_has_no_previous_value(store: Store) -> Non
         rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=b"k", range_end=b"l")),
         rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=b"k", value=b"new")),
     ]
-    commands.txn(store, rpc_pb2.TxnRequest(success=operations), wanted=False)
+    apply_txn(store, rpc_pb2.TxnRequest(success=operations), wanted=False)
 
     deleted, created = read(store, ChangeReader(3), previous=True).changes
 
@@ -198,7 +199,7 @@ def test_a_skipped_deletion_is_reported_with_the_other_keys_of_its_txn(
         rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=b"b", range_end=b"d")),
         rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=b"z")),
     ]
-    commands.txn(store, rpc_pb2.TxnRequest(success=operations), wanted=False)
+    apply_txn(store, rpc_pb2.TxnRequest(success=operations), wanted=False)
 
     passed = live.read(store, records=10, size=1 << 20, previous=False, may_pass=True).passed
 

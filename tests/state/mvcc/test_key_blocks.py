@@ -12,6 +12,7 @@ from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, KeyBlocks
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete
 
 
 @pytest.fixture
@@ -97,7 +98,7 @@ def test_finding_the_first_key_skips_many_deleted_ones_cheaply(store: Store) -> 
         commands.put(store, rpc.PutRequest(key=b"k%04d" % number), wanted=False)
     for _ in range(4900):
         (one,) = rpc.RangeResponse.FromString(read_range(store, first)).kvs
-        commands.delete_range(store, rpc.DeleteRangeRequest(key=one.key), wanted=False)
+        apply_delete(store, rpc.DeleteRangeRequest(key=one.key), wanted=False)
 
     assert looked_at(store, first) <= 1000
     assert rpc.RangeResponse.FromString(read_range(store, first)).kvs[0].key == b"k4900"
@@ -108,7 +109,7 @@ def test_a_new_key_after_many_deleted_ones_is_found_cheaply(store: Store) -> Non
     first = rpc.RangeRequest(key=b"k", range_end=b"l", limit=1)
     for number in range(5000):
         commands.put(store, rpc.PutRequest(key=b"k%04d" % number), wanted=False)
-    commands.delete_range(store, rpc.DeleteRangeRequest(key=b"k", range_end=b"l"), wanted=False)
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"k", range_end=b"l"), wanted=False)
     read_range(store, first)
 
     for number in range(5000, 5020):
@@ -116,7 +117,7 @@ def test_a_new_key_after_many_deleted_ones_is_found_cheaply(store: Store) -> Non
         commands.put(store, rpc.PutRequest(key=key), wanted=False)
         assert looked_at(store, first) <= 20
         assert [one.key for one in rpc.RangeResponse.FromString(read_range(store, first)).kvs] == [key]
-        commands.delete_range(store, rpc.DeleteRangeRequest(key=key), wanted=False)
+        apply_delete(store, rpc.DeleteRangeRequest(key=key), wanted=False)
 
 
 def test_a_repeated_range_is_cached_until_one_of_its_keys_changes(store: Store) -> None:

@@ -22,6 +22,7 @@ from raftkv.state.mvcc.long_keys import PIECE_BYTES
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
 from tests.state.mvcc.model import Model
+from tests.state.mvcc.support import apply_delete
 
 SHORT = [b"a", b"b", b"ba", b"c", b"c\0", b"\xff"]
 LONG = [
@@ -64,9 +65,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
 
     @rule(key=KEYS, end=ENDS)
     def delete(self, key: bytes, end: bytes) -> None:
-        answer = commands.delete_range(
-            self.store, rpc.DeleteRangeRequest(key=key, range_end=end, prev_kv=True), wanted=True
-        )
+        answer = apply_delete(self.store, rpc.DeleteRangeRequest(key=key, range_end=end, prev_kv=True), wanted=True)
         expected = self.model.range(key, end, 0)
         assert answer is not None
         assert list(answer.prev_kvs) == expected

@@ -13,6 +13,7 @@ from raftkv.state.mvcc import commands, work_limit
 from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.read_txns import read_txn_slices
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete, apply_txn
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 EQUAL, GREATER = rpc.Compare.EQUAL, rpc.Compare.GREATER
@@ -38,7 +39,7 @@ def reads(*ranges: rpc.RangeRequest) -> list[rpc.RequestOp]:
 def change_everything(store: Store) -> None:
     for number in range(25):
         put(store, b"k%02d" % number, b"later")
-    commands.delete_range(store, rpc.DeleteRangeRequest(key=b"k05", range_end=b"k08"), wanted=False)
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"k05", range_end=b"k08"), wanted=False)
     commands.compact(store, rpc.CompactionRequest(revision=store.revision), wanted=False)
     while compact_some(store, records=3):
         pass
@@ -67,7 +68,7 @@ def test_all_slices_of_a_txn_see_the_same_revision(store: Store, compare: rpc.Co
     if not compare.range_end:  # Otherwise, these revisions are compacted during the comparison.
         ranges += [rpc.RangeRequest(**ALL, revision=7), rpc.RangeRequest(key=b"k03", revision=3)]
     request = rpc.TxnRequest(compare=[compare], success=reads(*ranges), failure=reads(*reversed(ranges)))
-    expected = commands.txn(store, request, wanted=True)
+    expected = apply_txn(store, request, wanted=True)
 
     pieces = []
     for piece in read_txn_slices(store, request, slice_keys=3):

@@ -15,6 +15,7 @@ from raftkv.state.mvcc import commands, reading
 from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.reading import SLICE_BYTES, read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
+from tests.state.mvcc.support import apply_delete
 
 RangeRequest = rpc.RangeRequest
 ALL = RangeRequest(key=b"\0", range_end=b"\0")
@@ -59,7 +60,7 @@ def test_a_range_read_in_slices_is_of_one_revision(store: Store, request_: Range
         pieces.append(piece)
         for number in range(25):
             put(store, b"k%d" % number, b"later")
-        commands.delete_range(store, rpc.DeleteRangeRequest(key=b"k%d" % len(pieces)), wanted=False)
+        apply_delete(store, rpc.DeleteRangeRequest(key=b"k%d" % len(pieces)), wanted=False)
         compact_all(store)
         store.commit()
 

@@ -16,6 +16,7 @@ from raftkv.state.mvcc import commands, work_limit
 from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowance, Allowances
+from tests.state.mvcc.support import apply_delete, apply_txn
 
 KEYS = 3_000
 
@@ -52,12 +53,12 @@ def test_compares_that_read_too_many_keys_are_refused_on_every_node(
     compare = rpc.Compare(key=b"k", range_end=b"l", target=rpc.Compare.VERSION, version=1)
     revision = store.revision
 
-    commands.txn(store, rpc.TxnRequest(compare=[compare], success=[put_op(b"a")]), wanted=wanted)
+    apply_txn(store, rpc.TxnRequest(compare=[compare], success=[put_op(b"a")]), wanted=wanted)
     with pytest.raises(InvalidArgument, match="look at more than"):
-        commands.txn(store, rpc.TxnRequest(compare=[compare] * 3, success=[put_op(b"a")]), wanted=wanted)
+        apply_txn(store, rpc.TxnRequest(compare=[compare] * 3, success=[put_op(b"a")]), wanted=wanted)
     inner = rpc.RequestOp(request_txn=rpc.TxnRequest(compare=[compare]))
     with pytest.raises(InvalidArgument, match="look at more than"):
-        commands.txn(store, rpc.TxnRequest(success=[put_op(b"a"), *[inner] * 3]), wanted=wanted)
+        apply_txn(store, rpc.TxnRequest(success=[put_op(b"a"), *[inner] * 3]), wanted=wanted)
 
     assert store.revision == revision + 1
 
@@ -66,7 +67,7 @@ def test_a_compare_stops_at_the_first_key_that_fails(store: Store, monkeypatch: 
     monkeypatch.setattr(work_limit, "KEYS_MAX", 1_000)
     compare = rpc.Compare(key=b"k", range_end=b"l", target=rpc.Compare.VERSION, version=2)
 
-    answer = commands.txn(store, rpc.TxnRequest(compare=[compare]), wanted=True)
+    answer = apply_txn(store, rpc.TxnRequest(compare=[compare]), wanted=True)
 
     assert answer is not None
     assert not answer.succeeded
@@ -88,7 +89,7 @@ def test_a_txn_is_applied_even_if_its_response_is_too_large(
     revision = store.revision
 
     with pytest.raises(ResourceExhausted) as raised:
-        commands.txn(store, request, wanted=True)
+        apply_txn(store, request, wanted=True)
 
     assert raised.value.outcome is Outcome.UNKNOWN
     assert store.revision == revision + 1
@@ -101,8 +102,8 @@ def test_keys_that_are_only_counted_count_towards_the_work_limit(store: Store, m
     counts = [all_op(count_only=True)] * 4
 
     with pytest.raises(ResourceExhausted):
-        commands.txn(store, rpc.TxnRequest(success=counts), wanted=True)
-    assert commands.txn(store, rpc.TxnRequest(success=counts[:2]), wanted=True) is not None
+        apply_txn(store, rpc.TxnRequest(success=counts), wanted=True)
+    assert apply_txn(store, rpc.TxnRequest(success=counts[:2]), wanted=True) is not None
 
 
 def test_a_deletion_is_applied_even_if_its_response_is_too_large(
@@ -113,9 +114,9 @@ def test_a_deletion_is_applied_even_if_its_response_is_too_large(
 
     if wanted:
         with pytest.raises(ResourceExhausted):
-            commands.delete_range(store, request, wanted=True)
+            apply_delete(store, request, wanted=True)
     else:
-        assert commands.delete_range(store, request, wanted=False) is None
+        assert apply_delete(store, request, wanted=False) is None
 
     assert store.latest(b"k%06d" % 0) is None
     assert store.latest(b"k%06d" % (KEYS - 1)) is None
@@ -144,7 +145,7 @@ def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
             if rng.random() < 0.5:
                 commands.put(store, rpc.PutRequest(key=key, value=b"%d" % rng.randrange(4)), wanted=False)
             else:
-                commands.delete_range(store, rpc.DeleteRangeRequest(key=key), wanted=False)
+                apply_delete(store, rpc.DeleteRangeRequest(key=key), wanted=False)
         store.compact_to(rng.randrange(1, store.revision + 1))
         if removed:
             compact_some(store, records=removed)
@@ -154,8 +155,8 @@ def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
             compare = rpc.Compare(
                 key=start, range_end=end or b"\0", target=target, result=rpc.Compare.NOT_EQUAL, value=b"1"
             )
-            commands.txn(store, rpc.TxnRequest(compare=[compare]), wanted=False, work=work)
-        commands.delete_range(store, rpc.DeleteRangeRequest(key=b"1", range_end=b"3"), wanted=False, work=work)
+            apply_txn(store, rpc.TxnRequest(compare=[compare]), wanted=False, work=work)
+        apply_delete(store, rpc.DeleteRangeRequest(key=b"1", range_end=b"3"), wanted=False, work=work)
         counts.append((work.left, store.revision))
         store.close()
 
@@ -167,8 +168,8 @@ def test_compared_values_count_towards_the_work_limit(store: Store) -> None:
     request = rpc.TxnRequest(compare=[compare], success=[put_op(b"a")])
 
     with pytest.raises(InvalidArgument, match="look at more than"):
-        commands.txn(store, request, wanted=True, work=Allowance(100 * KEYS))
-    answer = commands.txn(store, request, wanted=True, work=Allowance(200 * KEYS))
+        apply_txn(store, request, wanted=True, work=Allowance(100 * KEYS))
+    answer = apply_txn(store, request, wanted=True, work=Allowance(200 * KEYS))
 
     assert answer is not None
     assert answer.succeeded
@@ -179,13 +180,13 @@ def test_requests_after_too_much_work_are_refused_and_can_be_repeated(store: Sto
     compare = rpc.Compare(key=b"k", target=rpc.Compare.VERSION)
     work = Allowance(keys_max=KEYS - 1)
 
-    assert commands.delete_range(store, many, wanted=True, work=work) == rpc.DeleteRangeResponse(
+    assert apply_delete(store, many, wanted=True, work=work) == rpc.DeleteRangeResponse(
         header=rpc.ResponseHeader(revision=3), deleted=KEYS
     )
     for ask in (
-        lambda: commands.delete_range(store, many, wanted=True, work=work),
-        lambda: commands.txn(store, rpc.TxnRequest(compare=[compare]), wanted=True, work=work),
-        lambda: commands.txn(
+        lambda: apply_delete(store, many, wanted=True, work=work),
+        lambda: apply_txn(store, rpc.TxnRequest(compare=[compare]), wanted=True, work=work),
+        lambda: apply_txn(
             store,
             rpc.TxnRequest(success=[put_op(b"a"), rpc.RequestOp(request_delete_range=many)]),
             wanted=True,
@@ -196,7 +197,7 @@ def test_requests_after_too_much_work_are_refused_and_can_be_repeated(store: Sto
             ask()
         assert raised.value.outcome is Outcome.NOT_APPLIED
     one = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=b"k"))
-    commands.txn(store, rpc.TxnRequest(success=[put_op(b"a"), one]), wanted=True, work=work)
+    apply_txn(store, rpc.TxnRequest(success=[put_op(b"a"), one]), wanted=True, work=work)
 
     assert store.revision == 4
 
@@ -205,9 +206,9 @@ def test_the_work_limit_follows_the_cluster_version(store: Store) -> None:
     many = rpc.DeleteRangeRequest(key=b"k", range_end=b"l")
     older = spend(Allowances.of(3).work)
 
-    assert commands.delete_range(store, many, wanted=True, work=older) is not None
+    assert apply_delete(store, many, wanted=True, work=older) is not None
     with pytest.raises(ResourceExhausted):
-        commands.delete_range(store, many, wanted=True, work=spend(Allowances.of(4).work))
+        apply_delete(store, many, wanted=True, work=spend(Allowances.of(4).work))
 
 
 def test_a_long_key_at_the_end_of_a_slice_counts_towards_the_work_limit(
@@ -222,9 +223,9 @@ def test_a_long_key_at_the_end_of_a_slice_counts_towards_the_work_limit(
         keys = [b"%02d" % number + b"." * 600 for number in range(10)]
         for key in keys:
             commands.put(store, rpc.PutRequest(key=key), wanted=False)
-        commands.delete_range(store, rpc.DeleteRangeRequest(key=keys[0]), wanted=False)
+        apply_delete(store, rpc.DeleteRangeRequest(key=keys[0]), wanted=False)
         store.compact_to(store.revision)
-        commands.delete_range(store, rpc.DeleteRangeRequest(key=keys[4]), wanted=False)
+        apply_delete(store, rpc.DeleteRangeRequest(key=keys[4]), wanted=False)
         if is_removed:
             compact_some(store, records=100)
         work = Allowance()
@@ -240,11 +241,11 @@ def test_the_deletions_of_a_txn_share_one_work_limit(store: Store, monkeypatch: 
     one = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=b"k", range_end=b"l"))
 
     with pytest.raises(InvalidArgument, match="deletions of the txn"):
-        commands.txn(store, rpc.TxnRequest(success=[put_op(b"a"), one, one]), wanted=True)
+        apply_txn(store, rpc.TxnRequest(success=[put_op(b"a"), one, one]), wanted=True)
     assert store.latest(b"a") is None
 
     monkeypatch.setattr(work_limit, "KEYS_MAX", KEYS - 10)
-    assert commands.txn(store, rpc.TxnRequest(success=[one]), wanted=True) is not None
+    assert apply_txn(store, rpc.TxnRequest(success=[one]), wanted=True) is not None
 
 
 def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> None:
@@ -253,6 +254,6 @@ def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> 
     assert list(work.select(store, b"k", b"k000100"))
 
     with pytest.raises(ResourceExhausted, match=TOO_MANY_REQUESTS) as raised:
-        commands.txn(store, rpc.TxnRequest(compare=[compare], success=[put_op(b"a")]), wanted=True, work=work)
+        apply_txn(store, rpc.TxnRequest(compare=[compare], success=[put_op(b"a")]), wanted=True, work=work)
 
     assert raised.value.outcome is Outcome.NOT_APPLIED

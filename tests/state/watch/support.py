@@ -13,6 +13,7 @@ from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import Budget, Hub, Outbox, WatchLimits
+from tests.state.mvcc.support import apply_delete, apply_txn
 
 Event = tuple[int, bytes, bool]
 """Revision, key, and whether it was put."""
@@ -95,20 +96,20 @@ class Driver:
     def put(self, *keys: bytes, value: bytes = b"v") -> int:
         """Put keys in one revision."""
         operations = [rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, value=value)) for key in keys]
-        commands.txn(self.store, rpc_pb2.TxnRequest(success=operations), wanted=False)
+        apply_txn(self.store, rpc_pb2.TxnRequest(success=operations), wanted=False)
         self.log += [(self.store.revision, key, True) for key in keys]
         return self.store.revision
 
     def delete(self, key: bytes) -> int:
         before = self.store.revision
-        commands.delete_range(self.store, rpc_pb2.DeleteRangeRequest(key=key), wanted=False)
+        apply_delete(self.store, rpc_pb2.DeleteRangeRequest(key=key), wanted=False)
         if self.store.revision > before:
             self.log.append((self.store.revision, key, False))
         return self.store.revision
 
     def delete_range(self, key: bytes, end: bytes) -> None:
         request = rpc_pb2.DeleteRangeRequest(key=key, range_end=end, prev_kv=True)
-        deleted = commands.delete_range(self.store, request, wanted=True)
+        deleted = apply_delete(self.store, request, wanted=True)
         assert deleted is not None
         self.log += [(self.store.revision, one.key, False) for one in deleted.prev_kvs]
 

@@ -1,0 +1,27 @@
+"""Runs all steps of a command at once, with the limits of a new log entry unless a test passes its own."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftkv.pb import rpc_pb2 as rpc
+from raftkv.state.mvcc import commands
+from raftkv.state.mvcc.responses import LargeResponse
+from raftkv.state.mvcc.steps import result_of
+from raftkv.state.mvcc.store import Store
+from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
+
+
+def apply_delete(store: Store, request: rpc.DeleteRangeRequest, *, wanted: bool, work: Allowance | None = None) -> Any:
+    steps = commands.delete_range_in_steps(store, request, wanted=wanted, work=work or Allowance(), answers=Allowance())
+    return _parsed(result_of(steps), rpc.DeleteRangeResponse)
+
+
+def apply_txn(store: Store, request: rpc.TxnRequest, *, wanted: bool, work: Allowance | None = None) -> Any:
+    work = work or Allowance(COMPARED_BYTES_MAX)
+    steps = commands.txn_in_steps(store, request, wanted=wanted, work=work, answers=Allowance())
+    return _parsed(result_of(steps), rpc.TxnResponse)
+
+
+def _parsed(response: Any, kind: Any) -> Any:
+    return kind.FromString(b"".join(response.parts)) if isinstance(response, LargeResponse) else response
