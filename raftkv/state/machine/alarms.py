@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 from raftkv.errors import TOO_MANY_ALARMS, CorruptionError, ResourceExhausted
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
 
 UNKNOWN_MEMBER_ALARMS_MAX = 100
@@ -51,7 +52,7 @@ Alarms = tuple[Alarm, ...]
 
 def load(store: Store) -> Alarms:
     """Return the stored alarms. Raises CorruptionError if the record that contains the alarms is damaged."""
-    found = store.meta(_KEY)
+    found = meta.get(store, _KEY)
     if found is None:
         return ()
     try:
@@ -63,7 +64,7 @@ def load(store: Store) -> Alarms:
 
 def write(store: Store, alarms: Alarms) -> None:
     rows = [store_pb2.AlarmTable.Alarm(alarm=one.message(), by_itself=one.by_itself) for one in alarms]
-    store.put_meta(_KEY, store_pb2.AlarmTable(alarms=rows).SerializeToString(deterministic=True))
+    meta.put(store, _KEY, store_pb2.AlarmTable(alarms=rows).SerializeToString(deterministic=True))
 
 
 def changed(

@@ -37,6 +37,7 @@ from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.origins import OriginRecord, Origins
 from raftkv.state.machine.sessions import Session, Sessions
 from raftkv.state.machine.users import delete_tokens, load_tokens, load_users, write_tokens
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.leases import Leases
 from raftkv.state.mvcc.store import Store
 from raftkv.version import CLUSTER_VERSION
@@ -117,7 +118,7 @@ def load(store: Store) -> Records | None:
         DataDirError: the state has an unknown format, or a cluster version that this program does not support.
         CorruptionError
     """
-    found = store.meta(_FORMAT_KEY)
+    found = meta.get(store, _FORMAT_KEY)
     if found is None:
         return None
     format_ = _number(found)
@@ -136,7 +137,7 @@ def load(store: Store) -> Records | None:
             origins=Origins(
                 {
                     _number(key[len(_ORIGIN_PREFIX) :]): OriginRecord.decode(value)
-                    for key, value in store.metas(_ORIGIN_PREFIX)
+                    for key, value in meta.committed(store, _ORIGIN_PREFIX)
                 }
             ),
             sessions=Sessions(
@@ -144,7 +145,7 @@ def load(store: Store) -> Records | None:
                 _number(_need(store, _SESSIONS_KEY)),
                 {
                     _number(key[len(_SESSION_PREFIX) :]): Session.decode(value)
-                    for key, value in store.metas(_SESSION_PREFIX)
+                    for key, value in meta.committed(store, _SESSION_PREFIX)
                 },
             ),
             alarms=alarms.load(store),
@@ -161,8 +162,8 @@ def load(store: Store) -> Records | None:
 
 def _load_lineage(store: Store, records: Records) -> None:
     """Read the lineage. Entries that an earlier release has applied are missing from it, and become an unknown part."""
-    numbers = [number for (number,) in _U64.iter_unpack(store.meta(_LINEAGE_KEY) or b"")]
-    known_to, records.write_index = _LINEAGE_AT.unpack(store.meta(_LINEAGE_AT_KEY) or bytes(_LINEAGE_AT.size))
+    numbers = [number for (number,) in _U64.iter_unpack(meta.get(store, _LINEAGE_KEY) or b"")]
+    known_to, records.write_index = _LINEAGE_AT.unpack(meta.get(store, _LINEAGE_AT_KEY) or bytes(_LINEAGE_AT.size))
     applied = records.applied
     records.lineage = Lineage.of(numbers).after_gap(known_to, applied.index, applied.term)
     if known_to < applied.index and (store.revision > 1 or records.users.revision > UserTable().revision):
@@ -184,16 +185,16 @@ def check_version(version: int, *, place: Path) -> None:
 
 def write_version(store: Store, version: int) -> None:
     """Store the cluster version in the database. A database without a stored version has the cluster version 1."""
-    store.put_meta(_FORMAT_KEY, _U64.pack(VERSIONED_FORMAT))
-    store.put_meta(VERSION_KEY, _U64.pack(version))
+    meta.put(store, _FORMAT_KEY, _U64.pack(VERSIONED_FORMAT))
+    meta.put(store, VERSION_KEY, _U64.pack(version))
 
 
 def write_new(store: Store, records: Records) -> None:
     """Write the state machine's own records to a new store."""
-    store.put_meta(_FORMAT_KEY, _U64.pack(FORMAT))
+    meta.put(store, _FORMAT_KEY, _U64.pack(FORMAT))
     if records.version > 1:
         write_version(store, records.version)
-    store.put_meta(_CLUSTER_KEY, _U64.pack(records.cluster_id))
+    meta.put(store, _CLUSTER_KEY, _U64.pack(records.cluster_id))
     write_members(store, records.table)
     write_changed(store, records)
 
@@ -212,8 +213,8 @@ def write_new_identity(store: Store, cluster_id: int, table: MemberTable, member
     if found is None:
         raise DataDirError(f"{store.environment.path} holds no state")
     for prefix in (_ORIGIN_PREFIX, _SESSION_PREFIX):
-        for key, _ in store.metas(prefix):
-            store.delete_meta(key)
+        for key, _ in meta.committed(store, prefix):
+            meta.delete(store, key)
     delete_tokens(store)
     settings.delete(store)
     applied = SnapshotMeta(found.applied.index, found.applied.term, membership)
@@ -228,35 +229,35 @@ def write_changed(store: Store, records: Records) -> None:
     """Write those records of the state machine that can change between two commits: the applied index, and all changed
     origins, sessions and tokens.
     """
-    store.put_meta(_APPLIED_KEY, encode_snapshot_meta(records.applied))
-    store.put_meta(_LINEAGE_AT_KEY, _LINEAGE_AT.pack(records.applied.index, records.write_index))
+    meta.put(store, _APPLIED_KEY, encode_snapshot_meta(records.applied))
+    meta.put(store, _LINEAGE_AT_KEY, _LINEAGE_AT.pack(records.applied.index, records.write_index))
     lineage = struct.pack(f">{3 * len(records.lineage.terms)}Q", *records.lineage.numbers())
-    if lineage != store.meta(_LINEAGE_KEY):
-        store.put_meta(_LINEAGE_KEY, lineage)
+    if lineage != meta.get(store, _LINEAGE_KEY):
+        meta.put(store, _LINEAGE_KEY, lineage)
     for origin, record in records.origins.take_changed():
-        store.put_meta(_ORIGIN_PREFIX + _U64.pack(origin), record.encode())
-    store.put_meta(_SESSIONS_KEY, _U64.pack(records.sessions.opened))
+        meta.put(store, _ORIGIN_PREFIX + _U64.pack(origin), record.encode())
+    meta.put(store, _SESSIONS_KEY, _U64.pack(records.sessions.opened))
     for session_id, session in records.sessions.take_changed():
         key = _SESSION_PREFIX + _U64.pack(session_id)
         if session is None:
-            store.delete_meta(key)
+            meta.delete(store, key)
         else:
-            store.put_meta(key, session.encode())
+            meta.put(store, key, session.encode())
     write_tokens(store, records.tokens)
 
 
 def delete_expired_sessions(store: Store, records: Records) -> None:
     """Delete some of the expired sessions."""
     for session_id in records.sessions.take_expired(SESSIONS_PER_SLICE):
-        store.delete_meta(_SESSION_PREFIX + _U64.pack(session_id))
+        meta.delete(store, _SESSION_PREFIX + _U64.pack(session_id))
 
 
 def write_members(store: Store, table: MemberTable) -> None:
-    store.put_meta(_MEMBERS_KEY, table.encode())
+    meta.put(store, _MEMBERS_KEY, table.encode())
 
 
 def _need(store: Store, key: bytes) -> bytes:
-    found = store.meta(key)
+    found = meta.get(store, key)
     if found is None:
         raise CorruptionError(f"{store.environment.path}: the record {key!r} is missing")
     return found

@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 
 from raftkv.errors import CorruptionError
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
 
 _KEY = b"settings"
@@ -37,14 +38,14 @@ def _overlaid(base: ClusterSettings, over: ClusterSettings) -> ClusterSettings:
 def load(store: Store) -> ClusterSettings:
     """Return the stored cluster settings. Raises CorruptionError if their record is damaged."""
     try:
-        return ClusterSettings.FromString(store.meta(_KEY) or b"")
+        return ClusterSettings.FromString(meta.get(store, _KEY) or b"")
     except DecodeError as error:
         raise CorruptionError(f"{store.environment.path}: the cluster settings are damaged: {error}") from error
 
 
 def write(store: Store, settings: ClusterSettings) -> None:
-    store.put_meta(_KEY, settings.SerializeToString(deterministic=True))
+    meta.put(store, _KEY, settings.SerializeToString(deterministic=True))
 
 
 def delete(store: Store) -> None:
-    store.delete_meta(_KEY)
+    meta.delete(store, _KEY)

@@ -162,8 +162,8 @@ class StateMachine:
         self._measure_room()
 
     def _measure_use(self, txn: lmdb.Transaction[bytes]) -> None:
-        self._bytes_in_use = self._store.bytes_in_use(txn)
-        self._unflushed.index_pages = self._store.index_pages(txn)
+        self._bytes_in_use = self._store.environment.bytes_in_use(txn)
+        self._unflushed.index_pages = self._store.environment.index_pages(txn)
 
     def _measure_room(self) -> None:
         environment = self._store.environment

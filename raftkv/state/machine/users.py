@@ -23,6 +23,7 @@ from raftkv.state.auth.changes import changed, names_in
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.tokens import Token, Tokens
 from raftkv.state.auth.users import Permission, Role, User, UserTable
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
 
 _AUTH_KEY: Final = b"auth"
@@ -35,7 +36,7 @@ T = TypeVar("T")
 
 def load_users(store: Store) -> UserTable:
     """Return the stored users and roles. Raises CorruptionError if the stored record of a user or role is damaged."""
-    found = store.meta(_AUTH_KEY)
+    found = meta.get(store, _AUTH_KEY)
     if found is None:
         return UserTable()
     try:
@@ -59,22 +60,24 @@ def lease_is_in(store: Store, lease_id: int, keys: KeySet) -> bool:
 
 def load_tokens(store: Store) -> Tokens:
     """Return the login tokens that are stored in the database. Raises CorruptionError if a record is damaged."""
-    return Tokens({key[len(_TOKEN_PREFIX) :]: Token.decode(value) for key, value in store.metas(_TOKEN_PREFIX)})
+    return Tokens(
+        {key[len(_TOKEN_PREFIX) :]: Token.decode(value) for key, value in meta.committed(store, _TOKEN_PREFIX)}
+    )
 
 
 def write_tokens(store: Store, tokens: Tokens) -> None:
     """Update the login tokens in the database. Only tokens that have changed since the last call are written."""
     for digest, token in tokens.take_changed():
         if token is None:
-            store.delete_meta(_TOKEN_PREFIX + digest)
+            meta.delete(store, _TOKEN_PREFIX + digest)
         else:
-            store.put_meta(_TOKEN_PREFIX + digest, token.encode())
+            meta.put(store, _TOKEN_PREFIX + digest, token.encode())
 
 
 def delete_tokens(store: Store) -> None:
     """Delete all tokens, because the state becomes that of another cluster."""
-    for key, _ in store.metas(_TOKEN_PREFIX):
-        store.delete_meta(key)
+    for key, _ in meta.committed(store, _TOKEN_PREFIX):
+        meta.delete(store, key)
 
 
 def change_users(store: Store, table: UserTable, tokens: Tokens, change: store_pb2.AuthChange) -> UserTable:
@@ -87,7 +90,7 @@ def change_users(store: Store, table: UserTable, tokens: Tokens, change: store_p
     if after is table:
         return table
     head = store_pb2.AuthRecord(is_on=after.is_on, revision=after.revision, since=after.since)
-    store.put_meta(_AUTH_KEY, head.SerializeToString(deterministic=True))
+    meta.put(store, _AUTH_KEY, head.SerializeToString(deterministic=True))
     names = names_in(change)
     concerns_all_users = change.HasField("role_delete")
     _write_changed(
@@ -122,7 +125,7 @@ def sign_in(store: Store, table: UserTable, tokens: Tokens, request: store_pb2.S
 
 
 def _all(store: Store, prefix: bytes, decoded: Callable[[bytes], T]) -> dict[str, T]:
-    return {key[len(prefix) :].decode(): decoded(value) for key, value in store.metas(prefix)}
+    return {key[len(prefix) :].decode(): decoded(value) for key, value in meta.committed(store, prefix)}
 
 
 def _write_changed(
@@ -139,9 +142,9 @@ def _write_changed(
         if one is before.get(name):
             continue
         if one is None:
-            store.delete_meta(prefix + name.encode())
+            meta.delete(store, prefix + name.encode())
         else:
-            store.put_meta(prefix + name.encode(), encoded(one))
+            meta.put(store, prefix + name.encode(), encoded(one))
 
 
 def _encoded_user(user: User) -> bytes:

@@ -39,6 +39,7 @@ uncommitted ones.
     history_share   estimates the share of old versions
     deferred_deletions  large deletions that are written in slices
     responses       responses to writes, in parts
+    meta            the records of the state machine
 
 LMDB has no checksums, so this package adds them. Each index entry has the checksum of its value, which every read
 checks. The store's counters also contain the sum of the hashes of all index entries. Before LMDB opens a file, the

@@ -59,6 +59,8 @@ VIEWS_MAX = 64
 """Maximum number of LMDB read transactions that other threads can have open at the same time, for example to write
 snapshots.
 """
+VERSIONS_PER_PAGE_MIN = 36
+"""A key with more than this number of versions has index pages of its own, which LMDB's statistics do not count."""
 
 LMDB_09: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.split(".")[0]) >= 3 else {}
 """Option of `lmdb.open` for the file format of LMDB 0.9, which `lmdb_file` reads. py-lmdb 3 can also write that of LMDB
@@ -324,6 +326,18 @@ class Environment:
     def committed_bytes(self) -> int:
         """Size of the data file up to the highest page that any commit has used, including free pages."""
         return (self._env.info()["last_pgno"] + 1) * self.page_bytes
+
+    def bytes_in_use(self, txn: lmdb.Transaction[bytes]) -> int:
+        """Return the size of the pages with data. Free pages, which LMDB uses again, do not count, and neither do the
+        additional pages of keys with more than a few dozen versions.
+        """
+        stats = [txn.stat(database) for database in self.databases]
+        return self.page_bytes * sum(one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"] for one in stats)
+
+    def index_pages(self, txn: lmdb.Transaction[bytes]) -> int:
+        """Estimate the number of pages that operations change in random order: all except those of the values."""
+        stats = [txn.stat(database) for database in self.databases if database is not self.revisions]
+        return sum(max(1, stat["leaf_pages"], stat["entries"] // VERSIONS_PER_PAGE_MIN) for stat in stats)
 
     def grow(self) -> None:
         """Double the map. Waits for open readers. The caller must not have a write transaction open."""

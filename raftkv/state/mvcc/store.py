@@ -49,8 +49,6 @@ DELETIONS_AT_A_TIME = 1000
 DEFERRED_KEYS_MIN = 2_000
 """If a deletion has at least this many keys, it takes effect at once, but its tombstones are written later, in slices.
 """
-VERSIONS_PER_PAGE_MIN = 36
-"""A key with more than this number of versions has index pages of its own, which LMDB's statistics do not count."""
 
 _key_of = itemgetter(0)
 _pack_revision = REVISION.pack
@@ -239,7 +237,7 @@ class Store:
             self._leases.set_hash,
         )
         with lmdb_errors("commit", self._path):
-            self.put_meta(COUNTERS_KEY, counters)
+            txn.put(COUNTERS_KEY, seal(COUNTERS_KEY, counters), db=self.environment.meta)
             txn.commit()
         self._txn = None
         self.dirty = False
@@ -304,41 +302,6 @@ class Store:
         self.dirty = False
         self.blocks.clear()
         self.creation_orders.clear()
-
-    # --- other records, in the same transaction -----------------------------------------------------------------------
-
-    def meta(self, key: bytes) -> bytes | None:
-        """Return a record of the state machine.
-
-        Raises:
-            CorruptionError
-        """
-        if self._txn is not None:
-            found = self._txn.get(key, db=self.environment.meta)
-        else:
-            with self.environment.reader() as reader:
-                found = reader.txn.get(key, db=self.environment.meta)
-        return None if found is None else unseal(key, found, self._path)
-
-    def metas(self, prefix: bytes) -> list[tuple[bytes, bytes]]:
-        """Return all records of the state machine whose key starts with `prefix`, in order."""
-        with self.environment.reader() as reader, reader.txn.cursor(self.environment.meta) as cursor:
-            found = []
-            if cursor.set_range(prefix):
-                for key, value in cursor:
-                    if not key.startswith(prefix):
-                        break
-                    found.append((key, unseal(key, value, self._path)))
-            return found
-
-    def put_meta(self, key: bytes, value: bytes) -> None:
-        self.txn.put(key, seal(key, value), db=self.environment.meta)
-        self.dirty = True
-
-    def delete_meta(self, key: bytes) -> None:
-        """Delete a record of the state machine, if it exists."""
-        self.txn.delete(key, db=self.environment.meta)
-        self.dirty = True
 
     # --- writes -------------------------------------------------------------------------------------------------------
 
@@ -799,22 +762,3 @@ class Store:
         """Revision up to which all compacted records were removed from disk."""
         main, sub = self.removed_through
         return main if sub == SUB_MAX else main - 1
-
-    def bytes_in_use(self, txn: lmdb.Transaction[bytes]) -> int:
-        """Total size, in bytes, of the database pages that contain data. The size does not include free pages, because
-        LMDB uses them again.
-
-        If a key has more than a few dozen versions, LMDB uses additional pages, which are missing in the result.
-        """
-        environment = self.environment
-        pages = 0
-        for database in environment.databases:
-            stat = txn.stat(database)
-            pages += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
-        return pages * environment.page_bytes
-
-    def index_pages(self, txn: lmdb.Transaction[bytes]) -> int:
-        """Estimated number of pages that operations change in random order: all except those of the values."""
-        environment = self.environment
-        stats = [txn.stat(database) for database in environment.databases if database is not environment.revisions]
-        return sum(max(1, stat["leaf_pages"], stat["entries"] // VERSIONS_PER_PAGE_MIN) for stat in stats)

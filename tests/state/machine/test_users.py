@@ -18,6 +18,7 @@ from raftkv.pb import store_pb2
 from raftkv.state.auth import THE_NODE, Caller
 from raftkv.state.auth.tokens import digest_of
 from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc import meta
 from raftkv.version import LONG_KEYS
 from tests.state.auth.support import BOTH, READ, change, grant, switching_on, user_with
 from tests.state.machine.support import US, apply, batch, crash_and_reopen, open_machine, put
@@ -282,6 +283,6 @@ def test_a_store_without_users_has_no_records_of_authentication(tmp_path: Path) 
     machine.commit()
 
     assert machine.users.revision == 1
-    assert machine._store.metas(b"auth") == []
+    assert meta.committed(machine._store, b"auth") == []
     assert machine.range(rpc.RangeRequest(key=b"k")).count == 1
     machine.close()

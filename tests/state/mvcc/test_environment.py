@@ -15,6 +15,7 @@ import lmdb
 import pytest
 
 from raftkv.errors import ConfigError, CorruptionError, ResourceExhausted
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.environment import READERS_MAX, VIEWS_MAX, Environment, check_host
 from raftkv.state.mvcc.store import Store
 
@@ -41,14 +42,14 @@ def test_the_database_map_grows_only_when_all_readers_have_ended(tmp_path: Path)
 
 def test_the_database_map_is_at_least_twice_the_file(tmp_path: Path) -> None:
     store = Store(tmp_path, map_bytes=1 << 26)
-    store.put_meta(b"big", b"x" * (5 << 20))
+    meta.put(store, b"big", b"x" * (5 << 20))
     store.commit()
     store.close()
 
     store = Store(tmp_path, map_bytes=1 << 20)
 
     assert store.environment.map_bytes >= 10 << 20
-    assert store.meta(b"big") == b"x" * (5 << 20)
+    assert meta.get(store, b"big") == b"x" * (5 << 20)
     store.close()
 
 
@@ -70,9 +71,9 @@ def test_long_reads_over_the_limit_are_refused_before_the_store_runs_out_of_read
 
     with pytest.raises(ResourceExhausted, match="too many requests"):
         store.reader()
-    store.put_meta(b"k", b"v")
+    meta.put(store, b"k", b"v")
     store.commit()
-    assert store.meta(b"k") == b"v"
+    assert meta.get(store, b"k") == b"v"
 
     views.pop().close()
     store.reader().close()
@@ -112,14 +113,14 @@ time.sleep(60)
 def test_the_next_commit_frees_the_slot_of_a_killed_reader(tmp_path: Path) -> None:
     """A stale slot would keep all pages that were freed since."""
     store = Store(tmp_path, map_bytes=1 << 20)
-    store.put_meta(b"a", b"1")
+    meta.put(store, b"a", b"1")
     store.commit()
     with subprocess.Popen([sys.executable, "-c", CHILD, str(tmp_path)], stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         assert child.stdout.readline() == b"reading\n"
         child.send_signal(signal.SIGKILL)
 
-    store.put_meta(b"a", b"2")
+    meta.put(store, b"a", b"2")
     store.commit()
 
     assert store.environment.clear_stale_readers() == 0
@@ -129,7 +130,7 @@ def test_the_next_commit_frees_the_slot_of_a_killed_reader(tmp_path: Path) -> No
 WRITER = """
 import os, sys
 from pathlib import Path
-from raftkv.state.mvcc import commands
+from raftkv.state.mvcc import commands, meta
 from raftkv.state.mvcc.store import Store
 from raftkv.pb import rpc_pb2 as rpc
 
@@ -137,7 +138,7 @@ store = Store(Path(sys.argv[1]), map_bytes=1 << 24)
 while True:
     commands.put(store, rpc.PutRequest(key=b"k%d" % (store.revision % 50), value=b"v" * 500), wanted=False)
     if store.revision % 20 == 0:
-        store.put_meta(b"applied", b"%d" % store.revision)
+        meta.put(store, b"applied", b"%d" % store.revision)
         store.commit()
         os.write(1, b"%d\\n" % store.revision)
 """
@@ -154,7 +155,7 @@ def test_a_killed_writer_leaves_the_last_commit_complete(tmp_path: Path) -> None
             child.send_signal(signal.SIGKILL)
         store = Store(tmp_path, map_bytes=1 << 24)
         assert store.revision >= reported
-        assert store.meta(b"applied") == b"%d" % store.revision
+        assert meta.get(store, b"applied") == b"%d" % store.revision
         assert store.txn.stat(store.environment.revisions)["entries"] == store.revision - 1
         assert store.latest(b"k%d" % ((store.revision - 1) % 50)) is not None
         store.close()
@@ -162,7 +163,7 @@ def test_a_killed_writer_leaves_the_last_commit_complete(tmp_path: Path) -> None
 
 def test_a_truncated_database_file_is_never_mapped(tmp_path: Path) -> None:
     store = Store(tmp_path, map_bytes=1 << 24)
-    store.put_meta(b"big", b"x" * (1 << 20))
+    meta.put(store, b"big", b"x" * (1 << 20))
     store.commit()
     store.close()
     os.truncate(tmp_path / "data.mdb", 5 * 4096)
@@ -174,10 +175,11 @@ def test_a_truncated_database_file_is_never_mapped(tmp_path: Path) -> None:
 OPEN = """
 import sys
 from pathlib import Path
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
 
 store = Store(Path(sys.argv[1]), map_bytes=1 << 20)
-store.put_meta(b"k", b"v")
+meta.put(store, b"k", b"v")
 store.commit()
 store.close()
 """
@@ -189,7 +191,7 @@ def test_the_database_file_has_the_format_of_lmdb_0_9(tmp_path: Path) -> None:
     subprocess.run(command, env=os.environ | {"LMDB_DEFAULT_LIB_VERSION": "1"}, check=True)
 
     store = Store(tmp_path, map_bytes=1 << 20)
-    assert store.meta(b"k") == b"v"
+    assert meta.get(store, b"k") == b"v"
     store.close()
 
 

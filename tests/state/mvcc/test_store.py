@@ -8,6 +8,7 @@ import pytest
 
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.lease import commands as leases
+from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.hashing import StateHash, hash_now
 from raftkv.state.mvcc.reading import read_range
 from raftkv.state.mvcc.schema import COUNTERS_KEY
@@ -37,7 +38,7 @@ def stored_after(path: Path, writes: list[list[Put]], *, together: bool) -> tupl
     count = rpc.RangeResponse.FromString(read_range(store, keys)).count
     hashed = hash_now(store, 0)
     store.commit()
-    counters = store.meta(COUNTERS_KEY)
+    counters = meta.get(store, COUNTERS_KEY)
     store.close()
     return hashed, counters, count
 
