@@ -39,7 +39,7 @@ from raftkv.net.listeners.rpc import (
     parsed,
 )
 from raftkv.node import Node
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import rpc_pb2, store_pb2, tags
 from raftkv.pb.services import Method, methods
 from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
 from raftkv.server.auth.access import ACCESS, Access
@@ -61,8 +61,6 @@ HOLD_MARGIN_S = 0.02
 STALLED_S = 30.0
 """If a client reads nothing of a long response for this time, the server closes the connection."""
 
-_HEADER_TAG = b"\x0a"  # The field `header` of every response
-_REVISION_TAG = b"\x18"  # ResponseHeader.revision
 
 Serve = Callable[[Any, Context], Awaitable[Any]]
 """Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
@@ -374,9 +372,9 @@ def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple
     """Return the bytes of a response header before and after the value of its revision. The first result is a list,
     whose index is the size of the encoded revision.
     """
-    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + _REVISION_TAG
+    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + tags.HEADER_REVISION
     after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
-    return [_HEADER_TAG + varint(len(ids) + size + len(after)) + ids for size in range(VARINT_BYTES_MAX + 1)], after
+    return [tags.field(tags.HEADER, ids, size + len(after)) for size in range(VARINT_BYTES_MAX + 1)], after
 
 
 def answered(node: Node, response: Any) -> Any:

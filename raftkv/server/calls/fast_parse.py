@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from raftkv.pb import tags
 from raftkv.pb.varint import varint
 
-KEY_TAG, VALUE_TAG = 0x0A, 0x12
-"""Protobuf tags of two fields. `KEY_TAG` precedes the key in a serialized RangeRequest or PutRequest. `VALUE_TAG`
-precedes the value in a serialized PutRequest.
-"""
-SERIALIZABLE = b"\x38\x01"
+(_KEY_TAG,) = tags.REQUEST_KEY
+SERIALIZABLE = tags.RANGE_SERIALIZABLE + varint(1)
 """The serialized field `RangeRequest.serializable = true`, which follows the key."""
 
 
@@ -28,7 +26,7 @@ def plain_key(raw: bytes) -> bytes | None:
     request is serializable, return the key as a `LocalKey`, so that the node reads the key without a quorum.
     """
     size = len(raw) - 2
-    if not 0 < size < 0x80 or raw[0] != KEY_TAG:
+    if not 0 < size < 0x80 or raw[0] != _KEY_TAG:
         return None
     if raw[1] == size:
         return raw[2:]
@@ -39,7 +37,7 @@ def plain_key(raw: bytes) -> bytes | None:
 
 def has_only_key_and_value(raw: bytes) -> bool:
     """Return whether a serialized PutRequest is a short key and a value, so that it is valid without further checks."""
-    if len(raw) < 2 or raw[0] != KEY_TAG or not 0 < raw[1] < 0x80:
+    if len(raw) < 2 or raw[0] != _KEY_TAG or not 0 < raw[1] < 0x80:
         return False
     at = 2 + raw[1]
     return raw.startswith(_value_heads(len(raw) - at), at)
@@ -51,5 +49,5 @@ def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
     result is empty if there is no such field, or if its value has 16 KiB or more.
     """
     sizes = [size for size in (field_bytes - 2, field_bytes - 3) if size >= 0]
-    heads = [bytes([VALUE_TAG]) + varint(size) for size in sizes if 1 + len(varint(size)) + size == field_bytes]
+    heads = [tags.PUT_VALUE + varint(size) for size in sizes if 1 + len(varint(size)) + size == field_bytes]
     return tuple(heads)

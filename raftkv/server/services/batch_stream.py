@@ -29,7 +29,7 @@ from raftkv.errors import (
 )
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import parsed
-from raftkv.pb import store_pb2
+from raftkv.pb import store_pb2, tags
 from raftkv.pb.varint import varint
 from raftkv.server.calls import dispatch
 from raftkv.server.calls.context import Context
@@ -47,7 +47,6 @@ TOO_MANY_STREAMS: Final = "raftkv: too many streams of batches: this connection 
 HOLD_MAX_S: Final = 24 * 3600.0
 """Maximum time for a batch, even if the client sends a longer timeout."""
 
-_RESPONSE_TAG: Final = b"\x12"  # NumberedResponse.response
 _TAKEN: Final = store_pb2.NumberedResponse().SerializeToString()
 
 CarryOut = Callable[[bytes, Context], Awaitable[list[bytes]]]
@@ -172,7 +171,7 @@ class _Stream:
         try:
             response = await self._carry_out(request.batch, self._context_of(request))
             size = sum(map(len, response))
-            pieces = [answer.SerializeToString() + _RESPONSE_TAG + varint(size), *response]
+            pieces = [answer.SerializeToString() + tags.NUMBERED_RESPONSE + varint(size), *response]
             encoded = pieces if size >= LARGE_BYTES else b"".join(pieces)
         except RequestError as error:
             answer.failure.CopyFrom(wire.encode_error(error))

@@ -18,8 +18,8 @@ from raftkv.errors import STOPPED, InvalidArgument, Outcome, RequestError, Unava
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
-from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
+from raftkv.pb import paths, rpc_pb2, store_pb2, tags
+from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, header, header_bytes, submit_command
@@ -43,12 +43,14 @@ of one range as `JOB_GETS_PER_RANGE` gets.
 """
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
-_ANSWERS_TAG: Final = b"\x7a"  # BatchResponse.answers
-_TAGS: Final = {"delete_range": b"\x12", "txn": b"\x1a", "range": b"\x32"}  # Fields of Answer
 _PUT_HEADS: Final = [
-    bytes((*_ANSWERS_TAG, size + 5, 0x0A, size + 3, 0x0A, size + 1, 0x18)) for size in range(VARINT_BYTES_MAX + 1)
+    tags.nested_head(tags.BATCH_ANSWERS, tags.ANSWER["put"], 3 + size)
+    + tags.field(tags.HEADER, tags.HEADER_REVISION, size)
+    for size in range(VARINT_BYTES_MAX + 1)
 ]
-"""The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision."""
+"""The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision.
+The 3 bytes are the tag and the length of the header, and the tag of the revision.
+"""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
@@ -275,9 +277,12 @@ def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]
     for command, answer in zip(request.commands, answers, strict=True):
         if isinstance(answer, LargeResponse) or (isinstance(answer, bytes) and len(answer) >= LARGE_BYTES):
             parts = [answer] if isinstance(answer, bytes) else answer.parts
-            size = sum(map(len, parts))
-            head = _TAGS[command.WhichOneof("operation")] + varint(size)
-            pieces += [response.SerializeToString(), _ANSWERS_TAG + varint(len(head) + size) + head, *parts]
+            tag = tags.ANSWER[command.WhichOneof("operation")]
+            pieces += [
+                response.SerializeToString(),
+                tags.nested_head(tags.BATCH_ANSWERS, tag, sum(map(len, parts))),
+                *parts,
+            ]
             response = store_pb2.BatchResponse()
             continue
         slot = response.answers.add()

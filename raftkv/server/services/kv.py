@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError, Message
 
 from raftkv.errors import InvalidArgument, Outcome, RequestError, request_error
 from raftkv.node import Node
-from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb import paths, rpc_pb2, store_pb2, tags
 from raftkv.pb.varint import varint
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together
 from raftkv.server.calls.context import Context
@@ -42,8 +42,6 @@ GROUPED_READS_MAX: Final = 4
 """A transaction that reads more keys than this is answered separately, because its response can be large."""
 PIECES_MIN_BYTES: Final = 4 << 20
 """A response above this size is not joined in memory, but sent in the pieces in which it was read."""
-_PUT_TAG: Final = b"\x0a"  # Command.put
-_COMMANDS_TAG: Final = b"\x7a"  # BatchRequest.commands
 
 
 class KvService:
@@ -130,7 +128,7 @@ class KvService:
         if self._limits.alarms():
             return None
         put = request.SerializeToString()
-        self._limits.check_size(len(_command_head(len(put))) + len(put))
+        self._limits.check_size(len(tags.COMMAND_PUT + varint(len(put))) + len(put))
         self._limits.check_room(self._node)
         return _commands_head(len(put)) + put
 
@@ -200,7 +198,7 @@ class KvService:
         return response
 
     def _checked(self, **operation: Message) -> bytes:
-        """Check an operation, and return it as a command for the log.
+        """Check an operation, and return it as a serialized BatchRequest with one command.
 
         Raises:
             InvalidArgument: the operation is malformed, too large, or nested too deeply.
@@ -211,9 +209,7 @@ class KvService:
         except DecodeError:
             raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
         self._limits.check(command, self._node)
-        raw = command.SerializeToString()
-        # The returned bytes are a serialized BatchRequest that contains one command.
-        return _COMMANDS_TAG + varint(len(raw)) + raw
+        return tags.field(tags.BATCH_COMMANDS, command.SerializeToString())
 
     async def _submit(self, commands: bytes, context: Context, *, operations: int = 1) -> Any:
         (answer,) = await self._node.submit(
@@ -222,16 +218,10 @@ class KvService:
         return answered(self._node, answer)
 
 
-def _command_head(put_bytes: int) -> bytes:
-    """Return the bytes that precede a PutRequest of this size in a Command."""
-    return _PUT_TAG + varint(put_bytes)
-
-
 @lru_cache(maxsize=4096)
 def _commands_head(put_bytes: int) -> bytes:
     """Return the bytes that precede a PutRequest of this size in a BatchRequest."""
-    head = _command_head(put_bytes)
-    return _COMMANDS_TAG + varint(len(head) + put_bytes) + head
+    return tags.nested_head(tags.BATCH_COMMANDS, tags.COMMAND_PUT, put_bytes)
 
 
 def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:

@@ -20,8 +20,7 @@ from typing import Final
 
 from raftkv.errors import AUTH_REVISION_OLD, COMPACTED, Compacted, InvalidArgument, Unimplemented
 from raftkv.node import Node
-from raftkv.pb import paths, rpc_pb2
-from raftkv.pb.varint import varint
+from raftkv.pb import paths, rpc_pb2, tags
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import ServeMany, header_bytes
 from raftkv.server.calls.long_reads import LongReadLimit, let_writes_pass
@@ -41,8 +40,6 @@ seconds, including the time to wait for other long reads.
 """
 NO_CUSTOM_ORDER: Final = "RangeStream does not support custom sort orders"
 NO_REVISION_FILTERS: Final = "RangeStream does not support revision filters"
-
-_RANGE_RESPONSE_TAG: Final = b"\x0a"  # RangeStreamResponse.range_response
 
 
 class RangeStreamService:
@@ -132,4 +129,4 @@ def _check(request: rpc_pb2.RangeRequest) -> None:
 
 def _message(part: bytes) -> bytes:
     """Return a serialized RangeStreamResponse that contains a part of a RangeResponse."""
-    return _RANGE_RESPONSE_TAG + varint(len(part)) + part
+    return tags.field(tags.STREAMED_RANGE, part)

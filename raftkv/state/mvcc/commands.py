@@ -32,15 +32,11 @@ from raftkv.errors import (
     InvalidArgument,
     NotFound,
 )
-from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
+from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2, tags
 from raftkv.pb.varint import varint
 from raftkv.state.mvcc.responses import (
-    DELETE_RANGE_TAG,
     LARGE_BYTES,
     NO_RESULT,
-    PUT_TAG,
-    RANGE_TAG,
-    TXN_TAG,
     LargeResponse,
     ResponseParts,
 )
@@ -53,7 +49,6 @@ from raftkv.state.mvcc.work_limit import Allowance
 _unpack_version = VERSION.unpack
 _parse_key_value = mvcc_pb2.KeyValue.FromString
 _new_put_response = rpc_pb2.PutResponse
-_PREVIOUS_TAG = b"\x1a"  # DeleteRangeResponse.prev_kvs
 _M = TypeVar("_M", bound=Message)
 
 SLICES_PER_STEP = 10
@@ -171,7 +166,7 @@ def _delete_range(
     for packed in versions:
         if answers.is_spent or not answers.has_room(len(stored := store.value(packed))):
             break  # The previous values would make the response too large.
-        previous.add(_PREVIOUS_TAG + varint(len(stored)))
+        previous.add(tags.DELETE_PREVIOUS + varint(len(stored)))
         previous.add(stored)
         if answers.is_break_due():
             yield
@@ -338,19 +333,19 @@ def _run_step(
         case rpc_pb2.PutRequest():
             put = _put_in_txn(store, step, wanted=results is not None)
             if results is not None:
-                results.add_result(PUT_TAG, put.SerializeToString())
+                results.add_result(tags.RESULT_PUT, put.SerializeToString())
             yield  # Allow a break here, because a put can take long if it copies a large value.
         case rpc_pb2.RangeRequest():
             if results is None or answers.is_spent:
                 return
             if not step.range_end:
-                results.add_result(RANGE_TAG, answers.read_key(store, step))
+                results.add_result(tags.RESULT_RANGE, answers.read_key(store, step))
             else:
                 found = ResponseParts()
                 for piece in answers.read_range(store, step):
                     found.add(piece)
                     yield
-                results.add_result(RANGE_TAG, b"", found)
+                results.add_result(tags.RESULT_RANGE, b"", found)
             if answers.is_break_due():
                 yield
         case rpc_pb2.DeleteRangeRequest():
@@ -358,14 +353,14 @@ def _run_step(
             if results is not None:
                 deletion = rpc_pb2.DeleteRangeResponse(deleted=deleted)
                 deletion.header.revision = store.read_revision
-                results.add_result(DELETE_RANGE_TAG, deletion.SerializeToString(), previous)
+                results.add_result(tags.RESULT_DELETE, deletion.SerializeToString(), previous)
         case _Plan():
             inner = None if results is None else ResponseParts()
             yield from _run(store, step, inner, work, answers)
             if results is not None:
                 nested = rpc_pb2.TxnResponse(succeeded=step.succeeded)
                 nested.header.SetInParent()  # As in etcd, the header of a nested TxnResponse is present, but empty.
-                results.add_result(TXN_TAG, nested.SerializeToString(), inner)
+                results.add_result(tags.RESULT_TXN, nested.SerializeToString(), inner)
         case None:
             if results is not None:
                 results.add(NO_RESULT)

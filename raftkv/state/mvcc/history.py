@@ -12,6 +12,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from raftkv.errors import CorruptionError
+from raftkv.pb import tags
 from raftkv.pb.varint import varint
 from raftkv.state.mvcc.bulk_deletions import BulkDeletion
 from raftkv.state.mvcc.schema import REVISION, REVISION_BYTES, SUB_MAX, VERSION_CHECKSUM, user_key_of
@@ -19,8 +20,7 @@ from raftkv.state.mvcc.store import Store
 
 _unpack_revision = REVISION.unpack
 _unpack_checksum = VERSION_CHECKSUM.unpack
-_KEY_TAG = b"\x0a"
-_CREATE_REVISION_TAG = 0x10
+(_CREATE_REVISION_TAG,) = tags.KV_CREATE_REVISION
 
 
 class Change(NamedTuple):
@@ -251,7 +251,7 @@ def _checked_key(store: Store, revision_key: bytes, stored: bytes) -> bytes:
     Raises:
         CorruptionError
     """
-    if stored[:1] == _KEY_TAG:
+    if stored[:1] == tags.KV_KEY:
         key = user_key_of(stored)
         index, place = store.place_of(key)
         if index.cursor.set_range_dup(place, revision_key):

@@ -6,10 +6,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from raftkv.pb import rpc_pb2
+from raftkv.pb import rpc_pb2, tags
 from raftkv.state.mvcc.commands import check_range, succeeds
 from raftkv.state.mvcc.reading import pinned, read_range_slices
-from raftkv.state.mvcc.responses import PART_BYTES, RANGE_TAG, head_of_result
+from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
@@ -62,7 +62,7 @@ def _answers(
             if one.range_end:
                 yield b""
         parts.append(b"".join(pieces))
-        done.append(head_of_result(RANGE_TAG, sum(map(len, parts))))
+        done.append(tags.nested_head(tags.TXN_RESULTS, tags.RESULT_RANGE, sum(map(len, parts))))
         done_bytes += size
         if len(parts) > 1 or done_bytes >= PART_BYTES or len(done) >= slice_keys:
             yield b"".join(done)

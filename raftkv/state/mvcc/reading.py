@@ -21,7 +21,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from raftkv.errors import COMPACTED, Compacted
-from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb import mvcc_pb2, rpc_pb2, tags
 from raftkv.pb.varint import varint
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
 from raftkv.state.mvcc.schema import VERSION
@@ -35,12 +35,8 @@ VALUES_MERGED: Final = 10
 COUNTED_KEYS: Final = 500
 """Number of keys per slice, if the keys are only counted."""
 
-_KVS_TAG = b"\x12"  # RangeResponse.kvs
-_MORE = b"\x18\x01"  # RangeResponse.more = true
-_COUNT_TAG = b"\x20"  # RangeResponse.count
-_REVISION_TAG = b"\x18"  # ResponseHeader.revision
-_HEADER_TAG = b"\x0a"  # RangeResponse.header
-_COUNT_ONE = b"\x20\x01"
+_MORE = tags.RANGE_MORE + varint(1)
+_COUNT_ONE = tags.RANGE_COUNT + varint(1)
 
 _unpack_version = VERSION.unpack
 _rank_of = itemgetter(0)
@@ -132,12 +128,11 @@ def _found(store: Store, packed: bytes | None, present: int) -> bytes:
     if packed is None:
         return _header(present)
     stored = store.value(packed)
-    return b"".join((_header(present), _KVS_TAG, varint(len(stored)), stored, _COUNT_ONE))
+    return b"".join((_header(present), tags.RANGE_KVS, varint(len(stored)), stored, _COUNT_ONE))
 
 
 def _header(revision: int) -> bytes:
-    body = _REVISION_TAG + varint(revision)
-    return _HEADER_TAG + varint(len(body)) + body
+    return tags.field(tags.HEADER, tags.HEADER_REVISION + varint(revision))
 
 
 # --- many keys --------------------------------------------------------------------------------------------------------
@@ -207,7 +202,7 @@ def _plain_pieces(
             yield b""
         start = border if next_start is None and border != end else next_start
     more = _MORE if 0 < limit < count and not request.count_only else b""
-    yield _header(present) + more + (_COUNT_TAG + varint(count) if count else b"")
+    yield _header(present) + more + (tags.RANGE_COUNT + varint(count) if count else b"")
 
 
 def _range_pieces(
@@ -250,7 +245,7 @@ def _range_pieces(
         while part := list(islice(everything, at_once)):
             yield from _found_pieces(store, part, keys_only=request.keys_only)
     more = _MORE if limit and matched > limit else b""
-    yield _header(present) + more + (_COUNT_TAG + varint(count) if count else b"")
+    yield _header(present) + more + (tags.RANGE_COUNT + varint(count) if count else b"")
 
 
 def _is_search_by_creation(request: RangeRequest) -> bool:
@@ -287,7 +282,7 @@ def _created_pieces(
         packed = store.latest(key)
         assert packed is not None, f"{key!r} is gone, and still among the keys created from {start!r} to {end!r}"
         yield from _value_pieces(store, [key], [packed], keys_only=request.keys_only)
-    yield _header(present) + (_MORE if matched > 1 else b"") + (_COUNT_TAG + varint(total) if total else b"")
+    yield _header(present) + (_MORE if matched > 1 else b"") + (tags.RANGE_COUNT + varint(total) if total else b"")
 
 
 def _remembered(store: Store, start: bytes, end: bytes, slices: Iterator[Slice]) -> Iterator[Slice]:
@@ -323,7 +318,7 @@ class _FieldHeads(dict[int, bytes]):
     """Cache of the encoded tag and length at the start of a `kvs` field, by the length of the field."""
 
     def __missing__(self, length: int) -> bytes:
-        head = _KVS_TAG + varint(length)
+        head = tags.RANGE_KVS + varint(length)
         if length < _KEPT_HEADS:
             self[length] = head
         return head

@@ -5,19 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.pb.varint import varint
+from raftkv.pb import tags
 
 LARGE_BYTES: Final = 1 << 20
 """A response of at least this size is returned as a `LargeResponse`, not as a protobuf message."""
 PART_BYTES: Final = 256 * 1024
 """Small parts of a response are joined into larger ones of at least this size, in bytes."""
 
-_RESPONSES_TAG: Final = b"\x1a"  # TxnResponse.responses
-RANGE_TAG: Final = b"\x0a"  # ResponseOp.response_range
-PUT_TAG: Final = b"\x12"  # ResponseOp.response_put
-DELETE_RANGE_TAG: Final = b"\x1a"  # ResponseOp.response_delete_range
-TXN_TAG: Final = b"\x22"  # ResponseOp.response_txn
-NO_RESULT: Final = b"\x1a\x00"
+NO_RESULT: Final = tags.field(tags.TXN_RESULTS, b"")
 """An empty ResponseOp in encoded form, as the result of a txn operation that does nothing."""
 
 
@@ -61,7 +56,7 @@ class ResponseParts:
         the second part of the serialized result. `tag` selects the field of the ResponseOp message that contains the
         result.
         """
-        self.add(head_of_result(tag, len(start) + (rest.size if rest else 0)) + start)
+        self.add(tags.nested_head(tags.TXN_RESULTS, tag, len(start) + (rest.size if rest else 0)) + start)
         for part in rest.all() if rest else ():
             self.add(part)
 
@@ -74,11 +69,3 @@ class ResponseParts:
         if self._small:
             self._done.append(b"".join(self._small))
             self._small, self._small_bytes = [], 0
-
-
-def head_of_result(tag: bytes, size: int) -> bytes:
-    """Return the bytes that precede the result of an operation in a TxnResponse. `tag` is the field of ResponseOp that
-    contains the result, and `size` is the size of the result.
-    """
-    head = tag + varint(size)
-    return _RESPONSES_TAG + varint(len(head) + size) + head

@@ -13,6 +13,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from raftkv.errors import CorruptionError
+from raftkv.pb import tags
 from raftkv.pb.varint import rare_varint, varint
 
 KEY_BYTES_MAX = 511
@@ -62,7 +63,6 @@ entry was moved to another database.
 SET_HASH_MASK = 2**64 - 1
 _SEAL = struct.Struct(">I")
 
-_KEY_TAG, _MOD_REVISION_TAG, _VALUE_TAG, _LEASE_TAG = b"\x0a", b"\x18", b"\x2a", b"\x30"
 _KEY_VALUE = b"\x0a%b%b\x10%b\x18%b\x20%b%b%b"
 """The fields `key`, `create_revision`, `mod_revision`, `version` and `value` of a KeyValue."""
 
@@ -82,18 +82,18 @@ def encode_key_value(key: bytes, create: int, mod: int, version: int, value: byt
         value_head,
         value,
     )
-    return encoded + _LEASE_TAG + varint(lease % 2**64) if lease else encoded
+    return encoded + tags.KV_LEASE + varint(lease % 2**64) if lease else encoded
 
 
 @lru_cache(maxsize=4096)
 def _value_head(size: int) -> bytes:
-    return _VALUE_TAG + varint(size) if size else b""
+    return tags.KV_VALUE + varint(size) if size else b""
 
 
 def encode_tombstones(keys: Sequence[bytes], mod: int) -> list[bytes]:
     """Encode the tombstones of keys that are deleted at revision `mod`. A tombstone is a KeyValue with these two fields."""
-    heads = {size: _KEY_TAG + varint(size) for size in set(map(len, keys))}
-    end = _MOD_REVISION_TAG + varint(mod)
+    heads = {size: tags.KV_KEY + varint(size) for size in set(map(len, keys))}
+    end = tags.KV_MOD_REVISION + varint(mod)
     return [heads[len(key)] + key + end for key in keys]
 
 

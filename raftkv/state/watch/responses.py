@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from raftkv.pb import rpc_pb2
+from raftkv.pb import rpc_pb2, tags
 from raftkv.pb.varint import varint
 from raftkv.state.mvcc.history import Change
 from raftkv.state.mvcc.responses import LARGE_BYTES, PART_BYTES
@@ -20,20 +20,16 @@ PROGRESS_ID = -1
 REFUSED_ID = -1
 
 _TYPE_DELETE = b"\x08\x01"  # Event.type
-_KV_TAG = b"\x12"  # Event.kv
-_PREVIOUS_TAG = b"\x1a"  # Event.prev_kv
-_EVENTS_TAG = b"\x5a"  # WatchResponse.events
 
 
 def event_of(change: Change, *, previous: bool) -> bytes:
     """Return one encoded `WatchResponse.events` field. If `previous` is set, the field includes the previous value, if
     there was one.
     """
-    parts = [b"" if change.is_put else _TYPE_DELETE, _KV_TAG, varint(len(change.stored)), change.stored]
+    parts = [b"" if change.is_put else _TYPE_DELETE, tags.EVENT_KV, varint(len(change.stored)), change.stored]
     if previous and change.previous is not None:
-        parts += (_PREVIOUS_TAG, varint(len(change.previous)), change.previous)
-    event = b"".join(parts)
-    return _EVENTS_TAG + varint(len(event)) + event
+        parts += (tags.EVENT_PREVIOUS, varint(len(change.previous)), change.previous)
+    return tags.field(tags.WATCH_EVENTS, b"".join(parts))
 
 
 def created(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:
