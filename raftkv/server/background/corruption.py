@@ -31,7 +31,7 @@ from raftkv.raft import RoleName
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import submit_command
+from raftkv.server.calls.responses import submit_command
 from raftkv.state.auth import THE_NODE
 
 log = logging.getLogger("raftkv.server")

@@ -26,7 +26,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import submit_command
+from raftkv.server.calls.responses import submit_command
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import Alarms
 

@@ -1,5 +1,6 @@
 """What all gRPC services share on the way of a call.
 
 `dispatch.py` routes calls by path, applies deadlines, and converts errors to gRPC statuses. Each method gets its caller
-and its timeout as an argument (`context.py`). `limits.py` checks writes before they enter the log.
+and its timeout as an argument (`context.py`). `limits.py` checks writes before they enter the log, and
+`responses.py` completes the results.
 """

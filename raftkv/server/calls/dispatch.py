@@ -6,12 +6,11 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import replace
-from functools import lru_cache, partial
+from functools import partial
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -39,20 +38,12 @@ from raftkv.net.listeners.rpc import (
     parsed,
 )
 from raftkv.node import Node
-from raftkv.pb import rpc_pb2, store_pb2, tags
 from raftkv.pb.services import Method, methods
-from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
 from raftkv.server.auth.access import ACCESS, Access
 from raftkv.server.auth.authentication import Gate
-from raftkv.server.calls.call_groups import CallGroups, GroupHandler, Respond, Together
+from raftkv.server.calls.call_groups import CallGroups, GroupHandler
 from raftkv.server.calls.context import Context, context_of
 from raftkv.state.auth import THE_NODE
-from raftkv.state.machine import StateMachine
-from raftkv.state.machine.plain_puts import PutResponses
-from raftkv.state.machine.short_reads import read_each
-from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
-
-T = TypeVar("T")
 
 HOLD_MARGIN_S = 0.02
 """A request that waits ends this number of seconds before the client's deadline, so that the response arrives in time.
@@ -347,136 +338,6 @@ def _status_of(error: BaseException) -> Code:
     if isinstance(error, RequestError):
         return error.code
     return Code.CANCELLED if isinstance(error, asyncio.CancelledError) else Code.UNKNOWN
-
-
-def header(node: Node, revision: int) -> rpc_pb2.ResponseHeader:
-    """Return the header that every response contains, as in etcd."""
-    return rpc_pb2.ResponseHeader(
-        cluster_id=node.cluster_id, member_id=node.raft.node_id, revision=revision, raft_term=node.raft.term
-    )
-
-
-def header_bytes(node: Node, revision: int) -> bytes:
-    """Return the serialized header of a response. It can be appended to a response whose header has only the revision.
-
-    The appended header contains the revision again, because not every client merges fields that occur twice: protobufjs,
-    which clients for Node.js use, takes the last one.
-    """
-    before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
-    encoded = varint(revision)
-    return before[len(encoded)] + encoded + after
-
-
-@lru_cache(maxsize=4)
-def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
-    """Return the bytes of a response header before and after the value of its revision. The first result is a list,
-    whose index is the size of the encoded revision.
-    """
-    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + tags.HEADER_REVISION
-    after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
-    return [tags.field(tags.HEADER, ids, size + len(after)) for size in range(VARINT_BYTES_MAX + 1)], after
-
-
-def answered(node: Node, response: Any) -> Any:
-    """Add the missing fields to the header of a response from the state machine. If the response is a RequestError, it
-    is raised. A large response is returned serialized, in pieces.
-    """
-    if isinstance(response, RequestError):
-        raise response
-    if isinstance(response, LargeResponse):
-        return [*response.parts, header_bytes(node, response.revision)]
-    response.header.CopyFrom(header(node, response.header.revision))
-    return response
-
-
-async def submit_command(node: Node, command: store_pb2.Command, context: Context) -> Any:
-    """Apply one command, and return its response. If the command was refused, the RequestError is raised."""
-    commands = store_pb2.BatchRequest(commands=(command,)).SerializeToString()
-    (answer,) = await node.submit(commands, 1, caller=context.caller, timeout_s=context.hold_s)
-    return answered(node, answer)
-
-
-def submit_all(node: Node, commands: Together[bytes], respond: Respond) -> None:
-    """Combine the commands of several calls, and submit them to the log in one step. Each command is a serialized
-    BatchRequest.
-    """
-
-    def complete(answers: Any) -> None:
-        if isinstance(answers, RequestError):
-            respond(answers)
-            return
-        respond(serialized(node, answers))
-
-    requests = commands.requests
-    node.submit_then(b"".join(requests), len(requests), complete, caller=commands.caller, timeout_s=commands.hold_s)
-
-
-def serialized(node: Node, answers: Sequence[Any]) -> list[Any]:
-    """Add the missing fields to the headers of responses from the state machine, and serialize the responses. Errors
-    stay as they are.
-    """
-    if isinstance(answers, PutResponses):
-        before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
-        return [before[len(revision)] + revision + after for revision in map(rare_varint, answers.revisions)]
-    missing = header(node, 0)
-
-    def complete(answer: Any) -> Response | RequestError:
-        if isinstance(answer, RequestError):
-            return answer
-        if isinstance(answer, LargeResponse):
-            return [*answer.parts, header_bytes(node, answer.revision)]
-        answer.header.MergeFrom(missing)
-        encoded: bytes = answer.SerializeToString()
-        return encoded
-
-    return [complete(answer) for answer in answers]
-
-
-def _with_header(answer: bytes | RequestError, header: bytes) -> Response | RequestError:
-    if isinstance(answer, RequestError):
-        return answer
-    return [answer, header] if len(answer) >= LARGE_BYTES else answer + header
-
-
-def read_all(node: Node, read: Callable[[StateMachine, T], bytes], reads: Together[T], respond: Respond) -> None:
-    """Answer several read requests with one linearizable read. `read` answers one request."""
-    read_bytes(node, lambda machine, requests: read_each(requests, partial(read, machine)), reads, respond)
-
-
-def read_bytes(
-    node: Node,
-    job: Callable[[StateMachine, Sequence[T]], Sequence[bytes | RequestError]],
-    reads: Together[T],
-    respond: Respond,
-    *,
-    is_short: bool = False,
-    is_local: bool = False,
-) -> None:
-    """Call `job` on the state machine's thread, and send its results as the responses to several requests. Response
-    headers are added here, because the results of `job` have no headers.
-
-    If the responses are large, `job` may answer only the first requests. If `job` has answered only the first requests,
-    it is called again for the remaining requests.
-    """
-
-    def complete(found: Any) -> None:
-        if isinstance(found, RequestError):
-            respond(found)
-            return
-        revision, answers = found
-        end = header_bytes(node, revision)
-        respond([_with_header(one, end) for one in answers])
-        if left := reads.requests[len(answers) :]:
-            # The quorum's confirmation of the first read is also valid for the remaining reads.
-            read_bytes(node, job, replace(reads, requests=left), respond, is_local=True)
-
-    node.read_then(
-        lambda machine: (machine.revision, job(machine, reads.requests)),
-        complete,
-        timeout_s=reads.hold_s,
-        is_short=is_short,
-        is_local=is_local,
-    )
 
 
 def requires_leader(call: Call | PendingCall) -> bool:

@@ -31,7 +31,8 @@ from raftkv.server.auth.logins_without_quorum import new_token
 from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header, submit_command
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.changes import changed
 from raftkv.state.auth.judging import require_root

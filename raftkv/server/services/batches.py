@@ -22,10 +22,11 @@ from raftkv.pb import paths, rpc_pb2, store_pb2, tags
 from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header, header_bytes, submit_command
+from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits, txn_weight
 from raftkv.server.calls.long_reads import LongReadLimit, Turn
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
+from raftkv.server.calls.responses import header, header_bytes, submit_command
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import PutResponses, plain_puts

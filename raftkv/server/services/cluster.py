@@ -15,7 +15,8 @@ from raftkv.node.membership.members import Members
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header, submit_command
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.machine import MemberTable
 
 

@@ -10,7 +10,8 @@ import time
 from raftkv.node import Node
 from raftkv.pb import flight_pb2, paths
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header
 
 BYTES_DEFAULT = 1024 * 1024
 BYTES_MAX = 2 * 1024 * 1024

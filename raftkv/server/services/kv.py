@@ -14,12 +14,13 @@ from raftkv.pb import paths, rpc_pb2, store_pb2, tags
 from raftkv.pb.varint import varint
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, answered, header_bytes, read_all, read_bytes, submit_all
+from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.server.calls.limits import Limits, txn_weight
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
+from raftkv.server.calls.responses import answered, header_bytes, read_all, read_bytes, submit_all
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_readonly, is_serializable
 

@@ -22,9 +22,10 @@ from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together, in_tasks
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, answered, read_all, submit_all, submit_command
+from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.open_streams import OpenStreams
+from raftkv.server.calls.responses import answered, read_all, submit_all, submit_command
 from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import Caller
 from raftkv.state.lease.validate import granted_ttl_s

@@ -22,7 +22,8 @@ from raftkv.node.membership.transfer import hand_over, move_leader
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, ServeMany, header, submit_command
+from raftkv.server.calls.dispatch import Serve, ServeMany
+from raftkv.server.calls.responses import header, submit_command
 from raftkv.server.services.snapshots import SnapshotStreams, no_room
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.alarms import listed

@@ -22,9 +22,10 @@ from raftkv.errors import AUTH_REVISION_OLD, COMPACTED, Compacted, InvalidArgume
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, tags
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import ServeMany, header_bytes
+from raftkv.server.calls.dispatch import ServeMany
 from raftkv.server.calls.long_reads import LongReadLimit, let_writes_pass
 from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading
+from raftkv.server.calls.responses import header_bytes
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate

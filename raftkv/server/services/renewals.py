@@ -16,7 +16,7 @@ from typing import Final
 from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.calls.dispatch import serialized
+from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
 
 RENEWALS_MAX: Final = 1024

@@ -19,7 +19,8 @@ from raftkv.pb import paths, report_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header
 from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.history_share import HistoryShare
 from raftkv.server.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes

@@ -11,7 +11,8 @@ from raftkv.pb import paths, store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsRequest, SettingsResponse
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header, submit_command
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header, submit_command
 from raftkv.version import SELF_REPAIR
 
 TOO_OLD: Final = (

@@ -21,7 +21,8 @@ from raftkv.raft.types import NodeId
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import Serve, header
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header
 from raftkv.server.membership import connected_peers
 from raftkv.server.services.settings import UNDECIDED
 from raftkv.transport import PeerTransport

@@ -22,8 +22,8 @@ from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import header
 from raftkv.server.calls.open_streams import OpenStreams
+from raftkv.server.calls.responses import header
 from raftkv.server.services.watch_feed import WatchFeed
 from raftkv.state.auth import NOBODY, Caller, UserTable
 from raftkv.state.auth.caller import STRANGER

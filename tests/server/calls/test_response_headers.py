@@ -12,9 +12,9 @@ from raftkv.net.listeners.call import whole
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls.call_groups import Together
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import read_bytes, submit_all
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.responses import read_bytes, submit_all
 from raftkv.server.services.kv import KvService
 from raftkv.state.auth import NOBODY
 

@@ -15,8 +15,8 @@ from raftkv.errors import Compacted, InvalidArgument, PermissionDenied, RequestE
 from raftkv.pb import paths, store_pb2
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.dispatch import header
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.responses import header
 from raftkv.server.services.range_stream import RangeStreamService
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
 from tests.node.support import TIMEOUT_S, Member, commands, member
