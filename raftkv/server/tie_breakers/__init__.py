@@ -7,14 +7,11 @@
                                     └── shared_directory.py  numbered files; the version is the number
 
     opening        opens the record at an address (`raftkv.net.tie_breaker_address`)
-    aws            credentials, region and signatures for S3
+    aws            requests to S3, with botocore
 
 Every record has a unique name, which consists of the cluster's ID and a random ID. Many clusters can therefore store
 their tie-breaker records at the same address. A new record never uses the name of an abandoned record. Before a node
 creates a cluster, it looks for a record with the cluster's ID (`raftkv.server.startup.earlier_cluster`).
-
-Not implemented: credentials from the metadata service of a cloud. Credentials must be in files or environment
-variables.
 """
 
 from __future__ import annotations

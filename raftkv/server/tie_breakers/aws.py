@@ -1,134 +1,181 @@
-"""Settings and signatures for S3 and compatible servers. The settings for S3 come from the same files and variables as
-those of the AWS command line.
+"""Sends requests to S3 with botocore, which finds the server and the credentials as the AWS command line does.
 
-Sources: AWS SDKs and Tools reference guide (environment variables, shared files); Amazon S3 API reference, "Signature calculations for the
-Authorization header".
+Importing botocore and loading its description of S3 are slow, so only the thread of a record imports this module.
 """
 
 from __future__ import annotations
 
-import hashlib
-import hmac
-from collections.abc import Mapping
-from configparser import ConfigParser
-from configparser import Error as ParserError
-from dataclasses import dataclass, field
-from datetime import datetime
+import logging
+import os
+import ssl
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
-from typing import Final
-from urllib.parse import quote
+from typing import Any, Final
 
-from raftkv.errors import ConfigError
+from botocore import exceptions
+from botocore.config import Config
+from botocore.handlers import add_expect_header
+from botocore.loaders import Loader, create_loader
+from botocore.session import Session
 
+from raftkv.errors import ConfigError, Outcome, Unavailable
+from raftkv.net.connect_reason import reason_of
+
+logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines contain session tokens and keys of roles.
+
+TIMEOUT_S: Final = 2.0
+"""Time limit for connecting, and for each wait for data. It also applies to requests that assume a role."""
+OBJECT_BYTES_MAX: Final = 64 * 1024
 DEFAULT_REGION: Final = "us-east-1"
-_ALGORITHM: Final = "AWS4-HMAC-SHA256"
+NO_CREDENTIALS: Final = (
+    "no credentials for S3: allowed are $AWS_ACCESS_KEY_ID with $AWS_SECRET_ACCESS_KEY, ~/.aws/credentials, or a role"
+)
+_NOT_CONNECTED: Final = (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError)
+"""The only errors that prove that nothing was sent. An error of TLS or of a proxy can also occur later."""
 
 
 @dataclass(frozen=True, slots=True)
-class AwsSettings:
-    """The address of S3, and the credentials.
-
-    Attributes:
-        endpoint: URL of the S3 server; an empty string for Amazon's server in the region.
-        ca_bundle: file with the CA certificates that verify the server; an empty string for the CAs that this host
-            trusts.
+class Response:
+    """Attributes:
+    status: HTTP status.
+    code: S3's name of the error, such as `NoSuchKey`.
+    data: content of the object.
+    has_objects: whether a list of objects has any entry.
     """
 
-    access_key: str
-    secret_key: str = field(repr=False)
-    token: str = field(default="", repr=False)
-    region: str = DEFAULT_REGION
-    endpoint: str = ""
-    ca_bundle: str = ""
+    status: int
+    code: str = ""
+    etag: str = ""
+    data: bytes = b""
+    has_objects: bool = False
 
 
-def load_settings(environment: Mapping[str, str]) -> AwsSettings:
-    """Read the settings for S3 from environment variables. Settings that are not in the environment come from the
-    selected profile in the AWS configuration files.
+class S3Client:
+    """A client for one thread at a time, which never repeats a request that might have been executed.
 
-    Raises:
-        ConfigError: there are no credentials, or a file is malformed.
-    """
-    home = Path(environment.get("HOME") or "/")
-    profile = environment.get("AWS_PROFILE") or "default"
-    credentials = _section(environment.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials", profile)
-    config_section = profile if profile == "default" else f"profile {profile}"
-    config = _section(environment.get("AWS_CONFIG_FILE") or home / ".aws/config", config_section)
-    if environment.get("AWS_ACCESS_KEY_ID"):
-        keys = {name: environment.get(name.upper(), "") for name in _KEYS}
-    else:
-        keys = {name: credentials.get(name) or config.get(name, "") for name in _KEYS}
-    access_key, secret_key, token = keys.values()
-    if not access_key or not secret_key:
-        raise ConfigError(
-            "no credentials for S3: allowed are $AWS_ACCESS_KEY_ID with $AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials"
-        )
-    region = environment.get("AWS_REGION") or environment.get("AWS_DEFAULT_REGION") or config.get("region")
-    endpoint = environment.get("AWS_ENDPOINT_URL_S3") or environment.get("AWS_ENDPOINT_URL")
-    return AwsSettings(
-        access_key=access_key,
-        secret_key=secret_key,
-        token=token,
-        region=region or DEFAULT_REGION,
-        endpoint=(endpoint or config.get("endpoint_url", "")).rstrip("/"),
-        ca_bundle=environment.get("AWS_CA_BUNDLE") or config.get("ca_bundle", ""),
-    )
-
-
-_KEYS: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
-
-
-def _section(path: str | Path, name: str) -> Mapping[str, str]:
-    parser = ConfigParser(interpolation=None, default_section="")
-    try:
-        parser.read(path)
-    except (ParserError, UnicodeDecodeError, OSError):
-        raise ConfigError(f"{path}: not a file of AWS settings; expected are sections like [default]") from None
-    return parser[name] if parser.has_section(name) else {}
-
-
-def path_of(text: str) -> str:
-    """Encode the path of an S3 object for the request and its signature."""
-    return "/" + quote(text, safe="/-_.~")
-
-
-def signed_headers(
-    settings: AwsSettings,
-    method: str,
-    path: str,
-    headers: Mapping[str, str],
-    body: bytes,
-    now: datetime,
-    *,
-    query: str = "",
-) -> dict[str, str]:
-    """Return the headers of a request, including its signature (version 4).
+    botocore reads the AWS files only once, but temporary keys in them are replaced regularly. The client therefore
+    starts anew whenever these files change.
 
     Args:
-        settings: credentials and region.
-        method: method of the HTTP request.
-        path: encoded path without a query.
-        headers: headers of the request, including `host`. All headers are signed, so proxies must not change them.
-        body: body of the request.
-        now: current time in UTC. S3 accepts a difference of up to 15 minutes to its own clock.
-        query: encoded parameters after the `?` of the URL, sorted by name.
+        before_put: called when a PUT is signed, directly before it is sent.
     """
-    time = now.strftime("%Y%m%dT%H%M%SZ")
-    digest = hashlib.sha256(body).hexdigest()
-    signed = {name.lower(): value for name, value in headers.items()}
-    signed |= {"x-amz-content-sha256": digest, "x-amz-date": time}
-    if settings.token:
-        signed["x-amz-security-token"] = settings.token
-    names = ";".join(sorted(signed))
-    lines = "".join(f"{name}:{signed[name].strip()}\n" for name in sorted(signed))
-    request = f"{method}\n{path}\n{query}\n{lines}\n{names}\n{digest}"
-    scope = f"{time[:8]}/{settings.region}/s3/aws4_request"
-    text = "\n".join((_ALGORITHM, time, scope, hashlib.sha256(request.encode()).hexdigest()))
-    key = f"AWS4{settings.secret_key}".encode()
-    for part in scope.split("/"):
-        key = hmac.digest(key, part.encode(), "sha256")
-    signature = hmac.digest(key, text.encode(), "sha256").hex()
-    signed["authorization"] = (
-        f"{_ALGORITHM} Credential={settings.access_key}/{scope}, SignedHeaders={names}, Signature={signature}"
+
+    def __init__(self, before_put: Callable[[], None]) -> None:
+        self._before_put = before_put
+        self._client: Any = None
+        self._files: dict[str, bytes | None] = {}
+        self._is_sent = False
+
+    def call(self, operation: str, **parameters: object) -> Response:
+        """Call a method of botocore's client, such as `get_object`, and return the response, also if it is an error.
+
+        Raises:
+            Unavailable: there is no response, or the settings are invalid.
+        """
+        self._is_sent = False
+        try:
+            return _response_of(getattr(self._current(), operation)(**parameters))
+        except Exception as error:  # For bad settings and responses, botocore also raises KeyError, RuntimeError etc.
+            self.close()  # A server might close the connection if it has not read the request's body.
+            if self._is_sent and isinstance(error, exceptions.ClientError):
+                status = error.response["ResponseMetadata"]["HTTPStatusCode"]
+                return Response(status, code=error.response.get("Error", {}).get("Code") or "")
+            is_unknown = self._is_sent and not isinstance(error, _NOT_CONNECTED)
+            raise Unavailable(_reason(error), outcome=Outcome.UNKNOWN if is_unknown else Outcome.NOT_APPLIED) from None
+
+    @property
+    def server(self) -> str:
+        """URL of the server; empty until the settings have been read."""
+        return "" if self._client is None else str(self._client.meta.endpoint_url)
+
+    def close(self) -> None:
+        """Close the connection. The next call opens a new one."""
+        if self._client is not None:
+            self._client.close()
+
+    def _current(self) -> Any:
+        if self._client is None or any(_content(path) != known for path, known in self._files.items()):
+            self.close()
+            self._client = None
+            session = Session()
+            paths = map(session.get_config_variable, ("config_file", "credentials_file"))
+            self._files = {path: _content(path) for path in paths}
+            self._client = _client_of(session)
+            self._client.meta.events.register("before-send.s3", self._on_send)
+        return self._client
+
+    def _on_send(self, request: Any, **_: object) -> None:
+        self._is_sent = True
+        if request.method == "PUT":
+            self._before_put()
+
+
+def _client_of(session: Session) -> Any:
+    session.register_component("data_loader", _loader())
+    # botocore ignores AWS_REGION, which the AWS command line prefers.
+    region = os.environ.get("AWS_REGION") or session.get_config_variable("region") or DEFAULT_REGION
+    session.set_config_variable("region", region)
+    config = Config(
+        connect_timeout=TIMEOUT_S,
+        read_timeout=TIMEOUT_S,
+        # A repeated write would fail on the condition that its first attempt has changed, and so report a won election
+        # as lost. botocore still follows a redirect to the bucket's region, which is safe: that request was refused.
+        retries={"mode": "standard", "total_max_attempts": 1},
+        # Many compatible servers reject the checksums that botocore adds by default.
+        request_checksum_calculation="when_required",
+        response_checksum_validation="when_required",
     )
-    return signed
+    session.set_default_client_config(config)
+    if session.get_credentials() is None:
+        raise ConfigError(NO_CREDENTIALS)
+    client = session.create_client("s3", verify=session.get_config_variable("ca_bundle") or _system_cas())
+    client.meta.events.unregister("before-call.s3", add_expect_header)  # It would cost a write a second round trip.
+    client.meta.events.register("before-call.s3.HeadBucket", _refuse_to_look_for_region)
+    return client
+
+
+@cache
+def _loader() -> Loader:
+    """All clients share one loader, which caches the description of S3."""
+    return create_loader()
+
+
+def _system_cas() -> str | bool:
+    """Return the file with the CAs that this host trusts; True, which selects botocore's own list, if there is none."""
+    paths = ssl.get_default_verify_paths()
+    files = (paths.cafile, paths.capath and f"{paths.capath}/ca-certificates.crt")
+    return next((file for file in files if file and os.path.isfile(file)), True)
+
+
+def _refuse_to_look_for_region(**_: object) -> None:
+    """After a redirect without a region, botocore calls HeadBucket, and recurses if this call is redirected, too."""
+    raise ConfigError("the server redirects the request without naming a region; check the endpoint's URL")
+
+
+def _content(path: str) -> bytes | None:
+    try:
+        return Path(os.path.expanduser(os.path.expandvars(path))).read_bytes()
+    except OSError:  # botocore also treats an unreadable file as missing.
+        return None
+
+
+def _response_of(parsed: dict[str, Any]) -> Response:
+    data = b""
+    if "Body" in parsed:
+        with closing(parsed["Body"]) as body:
+            data = body.read(OBJECT_BYTES_MAX)
+    status = parsed["ResponseMetadata"]["HTTPStatusCode"]
+    return Response(status, etag=parsed.get("ETag", ""), data=data, has_objects=bool(parsed.get("Contents")))
+
+
+def _reason(error: Exception) -> str:
+    """Prefer the error of the socket, because botocore's text omits it or contains addresses of Python objects."""
+    cause: BaseException | None = error
+    while isinstance(error, exceptions.ConnectionError | exceptions.HTTPClientError) and cause is not None:
+        if isinstance(cause, OSError) and not isinstance(cause, exceptions.BotoCoreError):
+            return reason_of(cause) if cause.errno and not isinstance(cause, ConnectionResetError) else str(cause)
+        cause = cause.__cause__ or cause.__context__
+    return str(error).strip() or type(error).__name__

@@ -23,7 +23,7 @@ CLOSE_S = 0.5
 RACES_MAX: Final = 20
 """Number of races that check the server of a new record. SeaweedFS 4.09 lets both writers win in most races."""
 RACES_S: Final = 1.0
-"""No further race begins this long after the creation of a record began, so that a distant server passes in time."""
+"""No further race begins this long after the first one, so that a distant server passes in time."""
 SECOND_WRITE_S: Final = 0.5
 """Time to wait for the second write of a race after the first one. SeaweedFS 4.18 delays the loser by two seconds."""
 NO_COMPARE_AND_SET: Final = "the server does not support compare-and-set, which the record needs"
@@ -82,8 +82,8 @@ class Place(Protocol):
 class DoubtfulPlace(Place, Protocol):
     """A place whose protocol many servers implement, some of them without an atomic compare-and-swap."""
 
-    def rival(self) -> Place:
-        """Return the same object with a connection of its own. The caller must close it."""
+    def rivals(self) -> tuple[Place, Place]:
+        """Return the same object twice, with separate connections, for simultaneous writes. The caller closes both."""
         ...
 
     def undo_creation(self) -> None:
@@ -183,12 +183,11 @@ class Record:
         check of the storage is needed because some servers ignore conditions that they do not support.
         """
         place, data = self._place, self._encode(first)
-        races_end = time.monotonic() + RACES_S
         try:
             draft = place.write(data + b" ", None)
             if draft is not None:
                 if isinstance(place, DoubtfulPlace):
-                    draft = _race(place, data, races_end)
+                    draft = _race(place, data, time.monotonic() + RACES_S)
                 self._known = (first, _replace_draft(place, data, draft))
                 return
         except Unavailable:
@@ -252,7 +251,8 @@ def _race(place: DoubtfulPlace, data: bytes, end: float) -> str:
     Raises:
         Unavailable: both writes of a race succeeded, or the server failed.
     """
-    with closing(_Racer(place.rival())) as one, closing(_Racer(place.rival())) as other:
+    first, second = place.rivals()
+    with closing(_Racer(first)) as one, closing(_Racer(second)) as other:
         for number in range(1, RACES_MAX + 1):
             # Reading also opens both connections, so that no handshake delays one of the writes.
             version, _ = (read.result() for read in (one.read(), other.read()))

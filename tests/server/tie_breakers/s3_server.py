@@ -1,18 +1,35 @@
-"""A small S3 server in memory: GET, PUT with conditions, DELETE, and lists of objects. It checks signatures by
-computing them again.
+"""A small S3 server in memory: GET, PUT with conditions, DELETE, and lists of objects. Signatures are checked only by
+MinIO, in `test_minio.py`.
 """
 
 from __future__ import annotations
 
 import hashlib
+import os
+import ssl
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
+from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
-from raftkv.server.tie_breakers.aws import AwsSettings, signed_headers
+import pytest
+
+
+class Request(NamedTuple):
+    method: str
+    target: str
+    headers: Message
+    client_port: int
+
+
+class Reply(NamedTuple):
+    status: int
+    body: bytes = b""
+    headers: tuple[tuple[str, str], ...] = ()
 
 
 class FakeS3(ThreadingHTTPServer):
@@ -26,6 +43,9 @@ class FakeS3(ThreadingHTTPServer):
     omits_etag: methods whose responses have no ETag.
     allows_deleting: whether DELETE is permitted.
     conditions: every `If-Match` that was received.
+    requests: every request that was received.
+    replies: the next requests get these responses, and have no effect.
+    after_write: replaces the response to a write that was executed: an HTTP status, "hang up" or "hang".
     """
 
     daemon_threads = True
@@ -41,12 +61,15 @@ class FakeS3(ThreadingHTTPServer):
         self.omits_etag: tuple[str, ...] = ()
         self.allows_deleting = True
         self.conditions: list[str] = []
+        self.requests: list[Request] = []
+        self.replies: list[Reply] = []
+        self.after_write: int | str = 200
+        self.has_ended = threading.Event()
         self.one_at_a_time = threading.Lock()
 
     @property
-    def settings(self) -> AwsSettings:
-        endpoint = f"http://127.0.0.1:{self.server_address[1]}"
-        return AwsSettings("test-key", "test-secret", region="eu-central-1", endpoint=endpoint)
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.server_address[1]}"
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -60,12 +83,17 @@ class _Handler(BaseHTTPRequestHandler):
     def do_PUT(self) -> None:
         self._handle(self.rfile.read(int(self.headers["Content-Length"])))
 
+    def do_POST(self) -> None:
+        self.do_PUT()
+
     def do_DELETE(self) -> None:
         self._handle(b"")
 
     def _handle(self, body: bytes) -> None:
-        if not self._is_signed(body):
-            self._answer(403, b"<Error><Code>SignatureDoesNotMatch</Code></Error>")
+        self.server.requests.append(Request(self.command, self.path, self.headers, self.client_address[1]))
+        if self.server.replies:
+            reply = self.server.replies.pop(0)
+            self._answer(reply.status, reply.body, headers=reply.headers)
             return
         if "?" in self.path:
             self._list()
@@ -100,7 +128,12 @@ class _Handler(BaseHTTPRequestHandler):
             with suppress(threading.BrokenBarrierError):  # No second write has arrived.
                 pause.wait()
             server.objects[self.path] = body
-        self._answer(200, b"", body)
+        if isinstance(server.after_write, int):
+            self._answer(server.after_write, b"", body)
+            return
+        if server.after_write == "hang":
+            server.has_ended.wait()
+        self.close_connection = True
 
     def _delete(self) -> None:
         if self.server.allows_deleting:
@@ -112,7 +145,7 @@ class _Handler(BaseHTTPRequestHandler):
     def _list(self) -> None:
         """Answer ListObjectsV2."""
         url = urlsplit(self.path)
-        wanted = url.path + dict(parse_qsl(url.query, strict_parsing=True))["prefix"]
+        wanted = url.path.rstrip("/") + "/" + dict(parse_qsl(url.query, strict_parsing=True))["prefix"]
         found = (f"<Contents><Key>{path}</Key></Contents>" for path in self.server.objects if path.startswith(wanted))
         self._answer(200, f"<ListBucketResult>{''.join(found)}</ListBucketResult>".encode())
 
@@ -123,17 +156,12 @@ class _Handler(BaseHTTPRequestHandler):
             return False
         return self.headers["If-Match"] == (_etag(present).strip('"') if self.server.rejects_quotes else _etag(present))
 
-    def _is_signed(self, body: bytes) -> bool:
-        given = self.headers["Authorization"]
-        names = given.partition("SignedHeaders=")[2].partition(",")[0].split(";")
-        now = datetime.strptime(self.headers["x-amz-date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
-        headers = {name: self.headers[name] for name in names}
-        path, _, query = self.path.partition("?")
-        expected = signed_headers(self.server.settings, self.command, path, headers, body, now, query=query)
-        return given == expected["authorization"]
-
-    def _answer(self, status: int, body: bytes, stored: bytes | None = None) -> None:
+    def _answer(
+        self, status: int, body: bytes, stored: bytes | None = None, headers: tuple[tuple[str, str], ...] = ()
+    ) -> None:
         self.send_response(status)
+        for name, value in headers:
+            self.send_header(name, value)
         self.send_header("Content-Length", str(len(body)))
         if stored is not None and self.command not in self.server.omits_etag:
             self.send_header("ETag", _etag(stored))
@@ -149,13 +177,38 @@ def _etag(content: bytes) -> str:
 
 
 @contextmanager
-def fake_s3() -> Iterator[FakeS3]:
+def fake_s3(tls: ssl.SSLContext | None = None) -> Iterator[FakeS3]:
     """Run the server on a thread."""
     with FakeS3() as server:
+        if tls is not None:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
         thread.start()
         try:
             yield server
         finally:
+            server.has_ended.set()
             server.shutdown()
             thread.join()
+
+
+def configure_aws(monkeypatch: pytest.MonkeyPatch, directory: Path, url: str) -> None:
+    """Replace the AWS settings of this host by test keys and the server `url`. The AWS files are `config` and
+    `credentials` in `directory`. A request for Amazon would end at the same server, as its proxy.
+    """
+    for name in list(os.environ):
+        if name.startswith(("AWS_", "BOTO_")) or name.lower().endswith("_proxy"):
+            monkeypatch.delenv(name)
+    variables = {
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "AWS_ACCESS_KEY_ID": "test-key",
+        "AWS_SECRET_ACCESS_KEY": "test-secret",
+        "AWS_ENDPOINT_URL": url,
+        "AWS_CONFIG_FILE": f"{directory}/config",
+        "AWS_SHARED_CREDENTIALS_FILE": f"{directory}/credentials",
+        "BOTO_CONFIG": f"{directory}/boto",
+        "HTTPS_PROXY": url,
+        "NO_PROXY": "127.0.0.1",
+    }
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)

@@ -7,14 +7,17 @@ import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
-from datetime import UTC, datetime
-from http.client import HTTPConnection
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from raftkv.server.tie_breakers.aws import AwsSettings, signed_headers
+from raftkv.errors import Unavailable
+from raftkv.server.tie_breakers import Record
+from raftkv.server.tie_breakers.aws import S3Client
 from raftkv.server.tie_breakers.s3 import S3Object
+from tests.server.tie_breakers.s3_server import configure_aws
+from tests.server.tie_breakers.test_record import SEALED, WON
 from tests.support import free_port, wait_for
 
 WRITERS = 4
@@ -24,42 +27,52 @@ pytestmark = pytest.mark.skipif(shutil.which("minio") is None, reason="needs min
 
 
 @pytest.fixture
-def minio(tmp_path: Path) -> Iterator[AwsSettings]:
-    """MinIO with a bucket."""
-    port = free_port()
-    settings = AwsSettings("test-user", "test-secret", endpoint=f"http://127.0.0.1:{port}")
-    environment = os.environ | {"MINIO_ROOT_USER": settings.access_key, "MINIO_ROOT_PASSWORD": settings.secret_key}
-    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", str(tmp_path / "data")]
+def minio(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """MinIO with a bucket, named by the AWS variables."""
+    address = f"127.0.0.1:{free_port()}"
+    configure_aws(monkeypatch, tmp_path, f"http://{address}")
+    environment = os.environ | {
+        "MINIO_ROOT_USER": "test-key",
+        "MINIO_ROOT_PASSWORD": "test-secret",
+        "MINIO_UPDATE": "off",
+    }
+    command = ["minio", "server", "--quiet", "--address", address, str(tmp_path / "data")]
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:
-            wait_for("bucket", lambda: has_bucket(settings, port))
-            yield settings
+            with closing(S3Client(lambda: None)) as client:
+                wait_for("bucket", lambda: has_bucket(client))
+            yield
         finally:
             server.kill()
 
 
-def has_bucket(settings: AwsSettings, port: int) -> bool:
+def has_bucket(client: S3Client) -> bool:
     """Create the bucket; False while the server starts."""
-    headers = signed_headers(settings, "PUT", "/ties", {"host": f"127.0.0.1:{port}"}, b"", datetime.now(UTC))
-    connection = HTTPConnection("127.0.0.1", port, timeout=10)
     try:
-        connection.request("PUT", "/ties", headers=headers)
-        with connection.getresponse() as response:
-            return response.status in (200, 409)
-    except OSError:
+        return client.call("create_bucket", Bucket="ties").status in (200, 409)
+    except Unavailable:
         return False
-    finally:
-        connection.close()
 
 
-def test_no_update_is_lost_between_concurrent_writers(minio: AwsSettings) -> None:
-    first = S3Object("ties", "count", settings=lambda: minio)
+async def test_minio_passes_the_check_of_a_new_record(minio: None) -> None:
+    record = Record(S3Object("ties", "a b+ü/7-1"), cluster_id=7, record_id=1)
+    assert not await record.has_cluster()
+
+    await record.create(SEALED)
+
+    assert await record.swap(SEALED, WON)
+    assert await record.has_cluster()
+    await record.close()
+
+
+def test_no_update_is_lost_between_concurrent_writers(minio: None) -> None:
+    first = S3Object("ties", "count")
     first.write(b"0", None)
     first.close()
     written: list[int] = []
 
     def count() -> None:
-        place, successes = S3Object("ties", "count", settings=lambda: minio), 0
+        place, successes = S3Object("ties", "count"), 0
         while successes < WRITES:
             stored = place.read()
             assert stored is not None

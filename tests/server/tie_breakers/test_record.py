@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -20,7 +20,7 @@ from raftkv.server.tie_breakers.etcd import EtcdKey
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import KEPT, SharedDirectory
 from tests.server.process import Serving
-from tests.server.tie_breakers.s3_server import FakeS3, fake_s3
+from tests.server.tie_breakers.s3_server import FakeS3
 from tests.support import free_port
 
 SEALED = TieBreakerRecord(3)
@@ -31,12 +31,6 @@ Open = Callable[[int], Record]
 """Opens the record with this random ID. Each call stands for another member."""
 
 
-@pytest.fixture
-def s3() -> Iterator[FakeS3]:
-    with fake_s3() as server:
-        yield server
-
-
 @pytest.fixture(params=["directory", "s3", "raftkv", "etcd"])
 def open_record(request: pytest.FixtureRequest, tmp_path: Path) -> Open:
     def place(name: str) -> Place:
@@ -44,8 +38,8 @@ def open_record(request: pytest.FixtureRequest, tmp_path: Path) -> Open:
             case "directory":
                 return SharedDirectory(tmp_path, name)
             case "s3":
-                server = request.getfixturevalue("s3")
-                return S3Object("bucket", f"ties/{name}", settings=lambda: server.settings)
+                request.getfixturevalue("s3")
+                return S3Object("bucket", f"ties/{name}")
             case "raftkv":
                 alone: Serving = request.getfixturevalue("alone")
                 return EtcdKey([alone.endpoint], f"{tmp_path}/{name}")
@@ -122,7 +116,7 @@ async def test_records_of_other_clusters_are_not_those_of_a_cluster(tmp_path: Pa
 async def test_a_server_that_ignores_conditions_is_refused(s3: FakeS3) -> None:
     """Some servers accept `If-Match` and overwrite nevertheless. Then both halves would win."""
     s3.ignores_conditions = True
-    record = Record(S3Object("bucket", "tie", settings=lambda: s3.settings), cluster_id=7, record_id=1)
+    record = Record(S3Object("bucket", "tie"), cluster_id=7, record_id=1)
 
     with pytest.raises(Unavailable, match="does not support compare-and-set"):
         await record.create(SEALED)
