@@ -1,13 +1,42 @@
-"""Histograms of durations, with the buckets of etcd's metrics."""
+"""Durations: a parser of Go's format, and histograms with the buckets of etcd's metrics."""
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
 BOUNDS_S: Final = tuple(0.001 * 2**power for power in range(14))
 """Upper bounds of the buckets, from 1 ms to 8.192 s. A last bucket has no bound."""
+_NS_PER_S: Final = 1_000_000_000
+_NS_BY_UNIT = {
+    "ns": 1,
+    "us": 1_000,
+    "µs": 1_000,
+    "μs": 1_000,
+    "ms": 1_000_000,
+    "s": _NS_PER_S,
+    "m": 60 * _NS_PER_S,
+    "h": 3600 * _NS_PER_S,
+}
+_DURATION_PART = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)")
+
+
+def parse_duration(text: str) -> float:
+    """Parse a Go duration (`300ms`, `5s`, `1m30s`, `0`), and return seconds.
+
+    Raises:
+        ValueError: the text is not a number with a known unit.
+    """
+    if text in {"0", "+0", "-0"}:
+        return 0.0
+    body = text[1:] if text[:1] in {"+", "-"} else text
+    parts = _DURATION_PART.findall(body)
+    if not parts or "".join(number + unit for number, unit in parts) != body:
+        raise ValueError("not a duration")
+    seconds = sum(float(number) * _NS_BY_UNIT[unit] for number, unit in parts) / _NS_PER_S
+    return -seconds if text.startswith("-") else seconds
 
 
 class Durations:

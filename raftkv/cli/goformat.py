@@ -1,7 +1,7 @@
 """Formats and parses values like Go: quoted strings, durations, sizes, integers. The functions are pure, and produce
 the same output as etcdctl.
 
-Source: strconv.Quote/Unquote/ParseInt, time.Duration.String/ParseDuration, dustin/go-humanize.
+Source: strconv.Quote/Unquote/ParseInt, time.Duration.String, dustin/go-humanize.
 """
 
 from __future__ import annotations
@@ -9,17 +9,6 @@ from __future__ import annotations
 import re
 
 NS_PER_S = 1_000_000_000
-_NS_BY_UNIT = {
-    "ns": 1,
-    "us": 1_000,
-    "µs": 1_000,
-    "μs": 1_000,
-    "ms": 1_000_000,
-    "s": NS_PER_S,
-    "m": 60 * NS_PER_S,
-    "h": 3600 * NS_PER_S,
-}
-_DURATION_PART = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)")
 _SIZE_UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 _ESCAPES = {
@@ -129,22 +118,6 @@ def parse_int(text: str, base: int = 10) -> int:
     if not -(2**63) <= number < 2**63:
         raise ValueError("value out of range")
     return number
-
-
-def parse_duration(text: str) -> float:
-    """Parse a Go duration (`300ms`, `5s`, `1m30s`, `0`), and return seconds.
-
-    Raises:
-        ValueError: the text is not a number with a known unit.
-    """
-    if text in {"0", "+0", "-0"}:
-        return 0.0
-    body = text[1:] if text[:1] in {"+", "-"} else text
-    parts = _DURATION_PART.findall(body)
-    if not parts or "".join(number + unit for number, unit in parts) != body:
-        raise ValueError("not a duration")
-    seconds = sum(float(number) * _NS_BY_UNIT[unit] for number, unit in parts) / NS_PER_S
-    return -seconds if text.startswith("-") else seconds
 
 
 def duration(seconds: float) -> str:

@@ -80,6 +80,7 @@ COMMANDS = {
 EXTRA_BY_MODULE = {
     "google": "cli",
     "rich": "cli",
+    "jwt": "server",
     "lmdb": "server",
     "uvloop": "server",
     "yaml": "server",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from raftkv.cli.goformat import parse_duration
+from raftkv.durations import parse_duration
 
 _DAYS = {"d": 1, "w": 7}
 _LONG_TIME = re.compile(r"(\d+(?:\.\d+)?)([dw])")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.cli import goformat
+from raftkv.durations import parse_duration
 
 
 @pytest.mark.parametrize(
@@ -67,13 +68,13 @@ def test_unquoting_refuses_the_same_texts_as_go(literal: str) -> None:
 )
 def test_durations_are_printed_as_go_does_and_read_back(seconds: float, text: str) -> None:
     assert goformat.duration(seconds) == text
-    assert goformat.parse_duration(text) == pytest.approx(seconds)
+    assert parse_duration(text) == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize("text", ["", "5", "s", "5 s", "1x", "5ss", "--5s", "1m30", ".s"])
 def test_an_invalid_go_duration_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a duration"):
-        goformat.parse_duration(text)
+        parse_duration(text)
 
 
 @pytest.mark.parametrize(

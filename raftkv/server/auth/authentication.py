@@ -254,7 +254,7 @@ def _signed_tokens(flag: str) -> JsonWebTokens | None:
     """Parse the flag `--auth-token`; None if tokens are not signed."""
     if flag.partition(",")[0] in ("", "simple"):
         return None
-    from raftkv.server.auth.jwt import tokens_of  # The package `cryptography` takes 3 MiB of memory.
+    from raftkv.server.auth.jwt import tokens_of  # PyJWT and `cryptography` take several MiB of memory.
 
     return tokens_of(flag)
 
