@@ -1,5 +1,5 @@
-"""Reports if a backup or a failure drill is overdue. A new cluster needs neither a backup nor a drill during its first
-days, which are counted from the first event in the flight records.
+"""Reports an overdue backup or failure drill. A new cluster needs neither during its first days, which are counted from
+the first event in the flight records.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ DRILL_S: Final = 30 * DAY_S
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
     reports = cluster.reports
-    if not reports or len(cluster.membership.voters) < 3:
+    if not reports:
         return
     now = max(one.clock for one in reports)
     since = min(one.memories.since for one in reports)
@@ -29,6 +29,8 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why="a key that was deleted by mistake is deleted on every member",
             mend="raftkv snapshot save FILE",
         )
+    if len(cluster.membership.voters) < 3 and not cluster.successors:
+        return  # The cluster has no failover to test.
     drill = max((one.drill for one in reports), key=lambda one: one.at)
     if drill.at and not drill.passed:
         yield Finding(

@@ -9,7 +9,7 @@ from raftkv.diagnosis.doctor.quorum import StopVerdict, may_stop
 from raftkv.diagnosis.doctor.summary import examine
 from raftkv.diagnosis.doctor.tie_breaker import described
 from raftkv.pb import report_pb2
-from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, without
+from tests.diagnosis.doctor.reports import DAY_S, NOW, cluster_of, healthy, without
 
 ADDRESS = "http://10.0.0.9:2379"
 
@@ -266,3 +266,21 @@ def test_the_replaced_record_that_a_lagging_member_still_reads_is_not_reported()
     reports["n3"].tie_breaker.term, reports["n3"].tie_breaker.read_at = 9, NOW + 1
 
     assert examine(cluster_of(reports)) == []
+
+
+@pytest.mark.parametrize(
+    ("reports", "checks"),
+    [
+        (healthy("n1"), ["quorum", "backup"]),
+        (healthy("n1 n2"), ["quorum", "backup"]),
+        (pair(), ["backup", "drill"]),
+    ],
+    ids=["one", "two", "two with a tie-breaker"],
+)
+def test_a_small_cluster_needs_backups_and_needs_drills_if_it_can_fail_over(
+    reports: dict[str, report_pb2.NodeReport], checks: list[str]
+) -> None:
+    for report in reports.values():
+        report.memories.backup_at = report.drill.passed_at = NOW - 40 * DAY_S
+
+    assert [one.check for one in examine(cluster_of(reports))] == checks
