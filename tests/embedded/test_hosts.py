@@ -206,7 +206,7 @@ def test_doctor_examines_members_without_a_port_for_clients(three: Hosts) -> Non
 
     done = subprocess.run([*command, "app@127.0.0.3", "--wait", "30s"], capture_output=True, text=True)
 
-    assert done.stdout == "app@127.0.0.3 may be stopped: app@127.0.0.2 and app@127.0.0.4 go on without it\n"
+    assert done.stdout == "app@127.0.0.3 may be stopped: app@127.0.0.2 and app@127.0.0.4 can continue without it\n"
 
 
 def test_the_first_host_returns_to_its_cluster_after_it_has_lost_its_data(three: Hosts) -> None:

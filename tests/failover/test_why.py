@@ -17,7 +17,7 @@ from tests.failover.load import wait_until
 pytestmark = pytest.mark.long
 
 COMMAND_S = 30.0
-ENDED = "its previous run ended without a stop"
+ENDED = "its previous run was killed or crashed"
 
 
 def why(cluster: LocalCluster, *arguments: str, asking: str = "") -> str:
@@ -52,7 +52,7 @@ def test_why_explains_a_leaders_death_before_and_after_its_restart(start_cluster
     text = why(cluster, asking=witness)
     assert f"{dead} died; {heir} became leader in term " in text
     assert f"no record of {dead}: {cluster.endpoint(dead)}: connection refused" in text
-    assert "redial refused" in text
+    assert "reconnect refused" in text
     failover = next(one for one in failovers(cluster, asking=witness) if one["cause"] == "died")
     assert failover["began_at"] >= killed_at - 0.1
     assert failover["led_at"] <= time.time()

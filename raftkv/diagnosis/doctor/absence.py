@@ -23,12 +23,12 @@ def reason(cluster: Cluster, member: Member) -> str:
     if member.answer is None and not member.is_heard:
         return f"{member.name} does not answer: {member.trouble}"
     if member.is_stuck and member.report is not None:
-        return f"{member.name} finds itself {member.report.severity}: {'; '.join(member.report.reasons)}"
+        return f"{member.name} is unhealthy: {'; '.join(member.report.reasons)}"
     if member.is_trailing:
         return f"{member.name} is {member.entries_behind or 0:,} entries behind"
     if trouble := _link_trouble(cluster, member):
         return f"the others cannot reach {member.name} at {', '.join(member.peer_urls)}: {trouble}"
-    return f"{member.name} follows no leader"
+    return f"{member.name} has no leader"
 
 
 def remedy(cluster: Cluster, member: Member) -> str:
@@ -45,7 +45,7 @@ def remedy(cluster: Cluster, member: Member) -> str:
         return f"wait until {member.name} has caught up"
     if trouble := _link_trouble(cluster, member):
         return link_remedy(cluster, member, trouble)
-    return "wait a moment; if it stays so, raftkv why tells what happened"
+    return "wait a moment; if the problem persists, look for the cause: raftkv why"
 
 
 def link_remedy(cluster: Cluster, member: Member, trouble: str) -> str:
@@ -53,8 +53,8 @@ def link_remedy(cluster: Cluster, member: Member, trouble: str) -> str:
     # The member runs but refuses connections at this URL, so it must listen on another address.
     if "refused" in trouble.lower():
         url = f"{cluster.peer_scheme}://HOST:2380"
-        return f"give {member.name} the URL at which it listens: raftkv member update {quote(member.name)} --peer-urls={url}"
-    return "let the members reach each other's peer URLs: raftkv member list"
+        return f"correct the peer URL of {member.name}: raftkv member update {quote(member.name)} --peer-urls={url}"
+    return "check that the network and firewalls allow connections to the peer URLs: raftkv member list"
 
 
 def called(member: Member) -> str:

@@ -15,7 +15,7 @@ TRAILING_ENTRIES: Final = 10_000
 """A member that lacks this many log entries must catch up before it can replace a lost member in the quorum."""
 SILENT_TIMEOUTS: Final = 3
 """If a leader and a follower have exchanged no messages for this many election timeouts, one of them has failed."""
-OLDER: Final = "it runs an older raftkv, which tells nothing of itself"
+OLDER: Final = "it runs an older raftkv, which does not report its status"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,7 +166,7 @@ def assembled(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Clus
         answers: reports of different members, at least one.
         troubles: why other members have not answered.
     """
-    assert answers, "nobody has answered"
+    assert answers, "no member has answered"
     by_node = {one.report.header.member_id: one for one in answers}
     newest = max((one.report for one in answers), key=lambda report: (report.applied_index, report.header.raft_term))
     leader, term = _leader(answers)

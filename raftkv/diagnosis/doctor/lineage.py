@@ -19,13 +19,13 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why = "they exchange no data, and each of them might have writes that the other one lacks"
         else:
             what = f"{report.name} refuses the data of {name}: {refusal.reason}"
-            why = f"{name} might have forgotten votes and writes, so it does not vote"
+            why = f"{name} might have lost votes and writes, so it does not vote"
         yield Finding(check="lineage", level=Level.CRITICAL, what=what, why=why, mend=_mend(cluster, report, refusal))
     for report in _held(cluster):
         yield Finding(
             check="lineage",
             level=Level.CRITICAL,
-            what=f"{report.name} is the only voter, but does not elect itself: {report.held}",
+            what=f"{report.name} is the only voter, but does not become the leader: {report.held}",
             why="its data might be an older copy",
             mend=_held_mend(report),
         )

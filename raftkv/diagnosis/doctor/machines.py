@@ -53,25 +53,25 @@ def _disk(report: NodeReport) -> Iterator[Finding]:
     if report.storage.file_system in IN_MEMORY:
         yield Finding(
             check="disk",
-            what=f"the data of {report.name} are in memory ({report.storage.file_system})",
-            why="with the machine's power goes this member, and must be replaced",
+            what=f"the data of {report.name} is in memory ({report.storage.file_system})",
+            why="a reboot or a power cut deletes the data of this member",
             mend=f"raftkv member replace {quote(report.name)} --wait 10m, with a --data-dir on a disk",
         )
     file_system = report.storage.file_system
     if file_system.removeprefix("fuse.") in REMOTE or file_system.startswith("fuse.s"):
         yield Finding(
             check="disk",
-            what=f"the data of {report.name} are on a network file system ({file_system})",
-            why="its locks and its memory maps may fail without an error, which damages the database",
+            what=f"the data of {report.name} is on a network file system ({file_system})",
+            why="file locks and memory maps can fail there without an error, which corrupts the database",
             mend=f"raftkv member replace {quote(report.name)} --wait 10m, with a --data-dir on a local disk",
         )
     slowest_s = quantile_s(report.storage.log_syncs.counts, 0.99)
     if slowest_s >= SYNC_SLOW_S:
         yield Finding(
             check="disk",
-            what=f"one log write in a hundred takes {report.name} more than {slowest_s * 1000:.0f} ms",
-            why="while it leads, writes wait; a slower one makes it hand over",
-            mend=f"give {report.name} a faster disk, or its own: raftkv check perf tells whether that is enough",
+            what=f"the disk of {report.name} is slow: 1% of log writes take more than {slowest_s * 1000:.0f} ms",
+            why="writes are delayed while this member is the leader, and longer stalls cause a leader change",
+            mend=f"give {report.name} a faster or a dedicated disk, and test it: raftkv check perf",
         )
 
 
@@ -96,17 +96,17 @@ def _space(report: NodeReport) -> Iterator[Finding]:
     if storage.quota_bytes and storage.database_bytes_in_use > QUOTA_FULL * storage.quota_bytes:
         yield Finding(
             check="space",
-            what=f"the database of {report.name} has {storage.database_bytes_in_use / storage.quota_bytes:.0%} of its quota",
-            why="beyond it all members refuse puts",
-            mend=f"raftkv compaction {report.header.revision}; --limit-history does that by itself",
+            what=f"the database of {report.name} uses {storage.database_bytes_in_use / storage.quota_bytes:.0%} of its quota",
+            why="when the quota is exceeded, all members refuse puts",
+            mend=f"raftkv compaction {report.header.revision}; --limit-history compacts automatically",
         )
     wanted = min(FREE_BYTES_MIN, FREE_SHARE_MIN * storage.total_bytes)
     if storage.total_bytes and storage.free_bytes < wanted:
         yield Finding(
             check="space",
             what=f"the disk of {report.name} has {storage.free_bytes >> 20:,} MiB left",
-            why="a member whose log cannot be written stops",
-            mend=f"make room on the disk of {report.name}",
+            why="a member stops if it cannot write its log",
+            mend=f"free space on the disk of {report.name}",
         )
 
 
@@ -114,7 +114,7 @@ def _set_aside(report: NodeReport) -> Iterator[Finding]:
     for one in report.storage.set_aside:
         yield Finding(
             check="set-aside",
-            what=f"{report.name} has copied its data from the others, and keeps the former data, of {one.bytes >> 20:,} MiB",
+            what=f"{report.name} has copied its data from the others, and still keeps {one.bytes >> 20:,} MiB of old data",
             why=one.reason + ("; if this happens again, replace the disk" if "-damaged" in one.path else ""),
             mend=f"if no write is missing, on its host: rm -r {quote(one.path)}",
         )
@@ -127,9 +127,9 @@ def _history(report: NodeReport) -> Iterator[Finding]:
         return
     yield Finding(
         check="history",
-        what=f"{storage.history_share:.0%} of the database of {report.name} is history, and nothing compacts it",
-        why="it grows until the quota is reached, and then all members refuse puts",
-        mend=f"raftkv compaction {report.header.revision}; to have it done, restart the members, one by one, with "
+        what=f"{storage.history_share:.0%} of the database of {report.name} is history, and automatic compaction is off",
+        why="the database grows until it reaches its quota, and then all members refuse puts",
+        mend=f"raftkv compaction {report.header.revision}; to compact automatically, restart the members, one by one, with "
         "--limit-history",
     )
 
@@ -142,9 +142,9 @@ def _certificates(report: NodeReport) -> Iterator[Finding]:
             yield Finding(
                 check="certificate",
                 level=Level.CRITICAL if is_over else Level.WARNING,
-                what=f"{report.name}: {one.flag} {one.file} {'ended' if is_over else 'ends'} on {day}",
-                why="whoever connects from then on is refused",
-                mend="replace the file; it is read again by itself",
+                what=f"{report.name}: {one.flag} {one.file} {'expired' if is_over else 'expires'} on {day}",
+                why="new TLS connections fail with an expired certificate",
+                mend="replace the file; the member reloads it without a restart",
             )
 
 
@@ -153,9 +153,9 @@ def _limits(report: NodeReport) -> Iterator[Finding]:
     if 0 < files < FILES_MIN:
         yield Finding(
             check="limit",
-            what=f"{report.name} may open {files:,} files",
-            why="after a failover it gets the clients of the lost one too, and each is one",
-            mend=f"start {report.name} with `ulimit -n 65536`, or LimitNOFILE=65536 in its unit",
+            what=f"{report.name} is limited to {files:,} open files",
+            why="each client needs an open file, and a failover adds clients",
+            mend=f"start {report.name} with `ulimit -n 65536`, or LimitNOFILE=65536 in its systemd unit",
         )
 
 
@@ -172,9 +172,9 @@ def _clocks(cluster: Cluster) -> Iterator[Finding]:
     if apart_s > CLOCKS_APART_S:
         yield Finding(
             check="clock",
-            what=f"the clock of {first.name} is {apart_s:.1f} s ahead of that of {last.name}",
-            why="logs, certificates and `raftkv why` are read by them",
-            mend="have both machines synchronize their clocks: timedatectl set-ntp true",
+            what=f"the clock of {first.name} is {apart_s:.1f} s ahead of the clock of {last.name}",
+            why="timestamps in logs and the expiry of certificates depend on the clocks",
+            mend="synchronize the clocks of both hosts: timedatectl set-ntp true",
         )
 
 

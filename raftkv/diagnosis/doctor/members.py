@@ -47,7 +47,9 @@ def _missing(cluster: Cluster) -> Iterator[Finding]:
             yield Finding(
                 check="member",
                 what="; ".join(filter(None, (reason(cluster, member), cluster.replaced.get(member.name)))),
-                why="one failure less is survived" if member.is_voter else "it cannot be promoted while it is away",
+                why="the cluster tolerates one failure fewer"
+                if member.is_voter
+                else "it cannot be promoted while it is down",
                 mend=remedy(cluster, member),
             )
 
@@ -59,7 +61,7 @@ def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
             yield Finding(
                 check="access",
                 what=f"{member.name} does not answer from here: {member.trouble}",
-                why="the other members hear from it, but clients like this one cannot use it",
+                why="the other members can reach it, but clients like this one cannot",
                 mend=_access_remedy(member),
             )
 
@@ -69,8 +71,8 @@ def _access_remedy(member: Member) -> str:
     if any(word in trouble for word in ("certificate", "tls", "ssl")):
         return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key"
     if any(word in trouble for word in ("user", "auth", "permission")):
-        return "sign in as a user with the role root or raftkv-monitor: --user NAME:PASSWORD"
-    return f"check the client URLs of {member.name}, and the way there from here: raftkv member list"
+        return "log in as a user with the role root or raftkv-monitor: --user NAME:PASSWORD"
+    return f"check the client URLs of {member.name}, and the network path to them: raftkv member list"
 
 
 def _trailing(cluster: Cluster) -> Iterator[Finding]:
@@ -79,7 +81,7 @@ def _trailing(cluster: Cluster) -> Iterator[Finding]:
             yield Finding(
                 check="lag",
                 what=f"{member.name} is {member.entries_behind or 0:,} entries behind",
-                why="until it has caught up it cannot take a lost member's place",
+                why="until it has caught up, it cannot replace a failed member in the quorum",
                 mend="wait; if it falls further behind, its disk or network is too slow: raftkv endpoint status --cluster -w table",
             )
 
@@ -89,9 +91,9 @@ def _sick(cluster: Cluster) -> Iterator[Finding]:
         if report.severity not in ("", "well"):
             yield Finding(
                 check="health",
-                what=f"{report.name} finds itself {report.severity}: {'; '.join(report.reasons)}",
-                why="it is not fit to lead, so fewer can take over",
-                mend=f"look at its disk and its machine: raftkv why --last 1 tells since when {report.name} is so",
+                what=f"{report.name} is unhealthy: {'; '.join(report.reasons)}",
+                why="an unhealthy member should not be the leader, so fewer members can take over",
+                mend="check the disk and the load of its host, and when the problem began: raftkv why --all",
             )
 
 
@@ -108,7 +110,7 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
             yield Finding(
                 check="alarm",
                 level=Level.CRITICAL,
-                what=f"CORRUPT: the data of {name} differ from the majority's",
+                what=f"CORRUPT: the data of {name} differs from the data of the majority",
                 why="all members refuse writes",
                 mend=f"raftkv member replace {quote(name)} --wait 10m",
             )
@@ -125,7 +127,7 @@ def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
     )
     is_unknown = member is not None and member.report is None and (member.is_heard or member.trouble == OLDER)
     if is_any_full or is_unknown:
-        return f"the database of {name} is beyond its quota", _space_remedy(cluster)
+        return f"the database of {name} exceeds its quota", _space_remedy(cluster)
     if member is not None and member.report is None:
         return (
             f"{name} raised this alarm and is gone; the other members have enough space",
@@ -157,8 +159,8 @@ def _cut(cluster: Cluster) -> Iterator[Finding]:
     for pair, (dialed, trouble) in cut.items():
         yield Finding(
             check="link",
-            what=f"{listed(cluster.names(pair))} do not reach each other: {', '.join(dialed.peer_urls)}: {trouble}",
-            why="if the leader is lost, one of them may not follow the next",
+            what=f"{listed(cluster.names(pair))} cannot reach each other: {', '.join(dialed.peer_urls)}: {trouble}",
+            why="if one of them becomes the leader, the other cannot follow it",
             mend=link_remedy(cluster, dialed, trouble),
         )
 
@@ -174,17 +176,17 @@ def _timeouts(cluster: Cluster) -> Iterator[Finding]:
     if slowest[0] > ROUND_TRIP_MIN_S and 0 < timeout_s < wanted_s:
         yield Finding(
             check="timeout",
-            what=f"the election timeout is {timeout_s * 1000:.0f} ms, and {slowest[1]} and {slowest[2]} are "
-            f"{slowest[0] * 1000:.0f} ms apart, there and back",
-            why="a few late packets are taken for a dead leader",
+            what=f"the election timeout is {timeout_s * 1000:.0f} ms, and a round trip between {slowest[1]} and "
+            f"{slowest[2]} takes {slowest[0] * 1000:.0f} ms",
+            why="a few delayed packets can cause an unnecessary election",
             mend=f"restart the members, one by one, with --election-timeout {wanted_s * 1000:.0f}",
         )
     if len({(one.settings.heartbeat_interval, one.settings.election_timeout) for one in reports}) > 1:
         told = ", ".join(f"{one.name} {one.settings.election_timeout * 1000:.0f} ms" for one in reports)
         yield Finding(
             check="timeout",
-            what=f"the members have different heartbeats or election timeouts: {told}",
-            why="the one with the shortest starts elections that the others see no reason for",
+            what=f"the members have different heartbeat intervals or election timeouts: {told}",
+            why="the member with the shortest timeout can start unnecessary elections",
             mend="restart the members, one by one, with the same --heartbeat-interval and --election-timeout",
         )
 
@@ -195,7 +197,7 @@ def _versions(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             check="version",
             what=f"the members run different versions: {', '.join(f'{name} {version}' for name, version in told.items())}",
-            why="that works for an upgrade, and is tried less than equal ones are",
+            why="mixed versions are meant only for an upgrade",
             mend="finish the upgrade, one member after the other: raftkv doctor --may-stop NAME",
         )
 
@@ -203,4 +205,4 @@ def _versions(cluster: Cluster) -> Iterator[Finding]:
 def _version(member: Member) -> str:
     if member.report is not None:
         return member.report.version
-    return "an older one" if member.trouble == OLDER else ""
+    return "(an older version)" if member.trouble == OLDER else ""

@@ -25,8 +25,8 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     if now - max(since, backup_at) > BACKUP_S:
         yield Finding(
             check="backup",
-            what=f"no snapshot was taken for {(now - max(since, backup_at)) / DAY_S:.0f} days",
-            why="a key that was deleted by mistake is deleted on every member",
+            what=f"no backup was saved for {(now - max(since, backup_at)) / DAY_S:.0f} days",
+            why="replication does not protect against mistakes: a deleted key is deleted on every member",
             mend="raftkv snapshot save FILE",
         )
     if len(cluster.membership.voters) < 3 and not cluster.successors:
@@ -36,13 +36,13 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             check="drill",
             what=f"the last drill failed: {drill.summary}",
-            why="so may the next failover",
+            why="a real failover might fail in the same way",
             mend="raftkv drill --fault transfer",
         )
     elif now - max(since, drill.passed_at) > DRILL_S:
         yield Finding(
             check="drill",
-            what=f"no failover was tried for {(now - max(since, drill.passed_at)) / DAY_S:.0f} days",
-            why="redundancy that nobody tries is there on paper",
+            what=f"no failover was tested for {(now - max(since, drill.passed_at)) / DAY_S:.0f} days",
+            why="an untested failover might not work",
             mend="raftkv drill --fault transfer",
         )

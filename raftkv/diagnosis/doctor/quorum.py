@@ -23,10 +23,10 @@ from raftkv.raft.types import NodeId
 
 KINDS = ("machine", "disk", "address", "zone")
 _SHARING = {
-    "machine": "run on one machine",
-    "disk": "keep their data on one disk",
-    "address": "are reached at one address",
-    "zone": "are in one zone",
+    "machine": "run on the same host",
+    "disk": "store their data on the same disk",
+    "address": "have the same address",
+    "zone": "are in the same zone",
 }
 
 
@@ -88,7 +88,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             check="quorum",
             level=Level.CRITICAL,
             what="the cluster has one voting member",
-            why="if it fails nobody takes over",
+            why="no other member can take over if this member fails",
             mend=_one_more_voter(cluster),
         )
         return
@@ -98,7 +98,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             check="quorum",
             what=f"the cluster has {voters} voting members",
-            why=f"it survives as many failures as {voters - 1} would, and one more machine can fail",
+            why=f"an even number of voters tolerates no more failures than {voters - 1} would",
             mend=later_record_remedy(cluster) or _one_more_voter(cluster),
         )
     for fate in shared_fates(cluster):
@@ -108,7 +108,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             check=fate.kind,
             level=Level.CRITICAL,
             what=f"{listed(names)} {_SHARING[fate.kind]}{which}",
-            why="if that fails, the others are no quorum" if len(names) < voters else "if that fails, nobody is left",
+            why=f"if it fails, the cluster loses {'its quorum' if len(names) < voters else 'all its voters'}",
             mend=f"raftkv member replace {quote(names[-1])} --peer-urls={cluster.peer_scheme}://ELSEWHERE:2380 --wait 10m",
         )
 
@@ -123,7 +123,7 @@ def _one_more_voter(cluster: Cluster) -> str:
     if not learner.was_started:
         return f"start the new member {called(learner)} {START_NEW}"
     if cluster.has_tie_breaker:
-        return f"start {learner.name} again if it is down; it votes by itself when it has caught up"
+        return f"start {learner.name} again if it is down; it becomes a voter automatically when it has caught up"
     return f"when {learner.name} has caught up: raftkv member promote {quote(learner.name)}"
 
 
@@ -133,7 +133,8 @@ def _no_quorum(cluster: Cluster) -> Finding:
         {one.node for one in cluster.members if one.is_voter and one.answer is None and not one.is_heard}
     )
     is_lost = bool(silent) and voters - len(silent) < majority(voters)
-    mend = "raftkv why tells what happened"
+    missing = f"{len(silent)} of {voters} voters {'does' if len(silent) == 1 else 'do'} not answer ({listed(silent)})"
+    mend = "look for the cause: raftkv why"
     if is_lost:
         stuck = unreachable_record(cluster) if 2 * len(silent) == voters else ""
         otherwise = f"or make {stuck} reachable, so that the others can continue alone" if stuck else _if_lost(cluster)
@@ -142,8 +143,8 @@ def _no_quorum(cluster: Cluster) -> Finding:
     return Finding(
         check="quorum",
         level=Level.CRITICAL,
-        what=f"there is no quorum: {f'{listed(silent)} of {voters} do not answer' if is_lost else 'nobody leads'}",
-        why="nothing is written, and only old data can be read",
+        what=f"there is no quorum: {missing if is_lost else 'no leader is elected'}",
+        why="writes fail, and only serializable reads work, which might return stale data",
         mend=lineage_remedy(cluster) or mend,
     )
 
@@ -162,7 +163,7 @@ def _if_lost(cluster: Cluster) -> str:
     latest = max(cluster.reports, key=lambda report: (report.last_term, report.last_index))
     name = quote(latest.name)
     stop = f"stop {name}" if len(cluster.reports) == 1 else "stop all members"
-    return f"if they are lost for good, {stop} and start {name} again with --force-new-cluster: writes that only they have are lost"
+    return f"if they are lost for good, {stop} and start {name} again with --force-new-cluster: this loses the writes that only they have"
 
 
 def _none_to_spare(cluster: Cluster) -> Finding:
@@ -173,25 +174,23 @@ def _none_to_spare(cluster: Cluster) -> Finding:
     is_any = len(needed) == len(cluster.serving)
     if not missing:
         has_learner = len(cluster.members) > len(voters)
-        or_record = (
-            "" if has_learner or cluster.has_tie_breaker else "; or, for two machines, raftkv tie-breaker set URL"
-        )
+        or_record = "" if has_learner or cluster.has_tie_breaker else "; or, for two hosts, raftkv tie-breaker set URL"
         return Finding(
             check="quorum",
             level=Level.CRITICAL,
             what=f"the cluster has {len(voters)} voting members",
-            why=f"the loss of {'either' if is_any else listed(sorted(needed))} ends the service",
+            why=f"the cluster stops if it loses {'either of them' if is_any else listed(sorted(needed))}",
             mend=later_record_remedy(cluster) or _one_more_voter(cluster) + or_record,
         )
-    what = f"{listed([one.name for one in missing])} {'is' if len(missing) == 1 else 'are'} missing already"
+    what = f"{listed([one.name for one in missing])} {'is' if len(missing) == 1 else 'are'} already missing"
     told = [reason(cluster, one) for one in missing if one.answer is not None or not one.was_started]
     return Finding(
         check="quorum",
         level=Level.CRITICAL,
         what="; ".join(
-            [f"{'no more member may' if is_any else f'{listed(sorted(needed))} must not'} fail: {what}", *told]
+            [f"{'no other member may' if is_any else f'{listed(sorted(needed))} must not'} fail: {what}", *told]
         ),
-        why="the next loss ends the service" if is_any else "the others could not continue",
+        why="the cluster stops if another member fails" if is_any else "the other members could not continue",
         mend=remedy(cluster, missing[0]),
     )
 
@@ -217,22 +216,20 @@ def may_stop(cluster: Cluster, member: Member) -> StopVerdict:
     available now or not.
     """
     if not member.is_voter:
-        return StopVerdict(may_stop=True, why=f"{member.name} has no vote")
+        return StopVerdict(may_stop=True, why=f"{member.name} is not a voter")
     stuck = [one for one in cluster.members if one.is_stuck and one.node in cluster.serving]
     reasons = [reason(cluster, one) for one in (*_missing(cluster), *stuck) if one != member]
     if not cluster.has_quorum:
-        return StopVerdict(may_stop=False, why="; ".join(["there is no quorum as it is", *reasons]))
+        return StopVerdict(may_stop=False, why="; ".join(["the cluster already has no quorum", *reasons]))
     lost = {member.node, *(one.node for one in stuck)}
     rest = cluster.serving - lost
     if not cluster.survives(lost):
-        others = listed(cluster.names(rest)) or "nobody"
-        needed = majority(len(cluster.membership.voters))
-        left = f"{others} would be left of {len(cluster.membership.voters)}, and {needed} {'is' if needed == 1 else 'are'} needed"
+        others = f"only {listed(cluster.names(rest))}" if rest else "no voter"
+        voters = len(cluster.membership.voters)
+        left = f"{others} would remain, and a quorum needs {majority(voters)} of {voters}"
         reasons += _awaited(cluster, member)
         return StopVerdict(may_stop=False, why="; ".join([left, *reasons]), is_final=not reasons)
-    return StopVerdict(
-        may_stop=True, why=f"{listed(cluster.names(rest))} {'goes' if len(rest) == 1 else 'go'} on without it"
-    )
+    return StopVerdict(may_stop=True, why=f"{listed(cluster.names(rest))} can continue without it")
 
 
 def _awaited(cluster: Cluster, member: Member) -> Iterator[str]:

@@ -25,7 +25,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             check="spares",
             what=f"no spare is left: {listed(learners)} cannot vote now",
-            why="a voter that is lost is not replaced",
+            why="a failed voter cannot be replaced automatically",
             mend="start the lost members again, or add one: raftkv serve --name NAME --join URL",
         )
 

@@ -27,8 +27,8 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             check="tie-breaker",
             what=unused,
-            why="if half of the members fail, nobody can take over" if is_tied else NOT_NEEDED_YET,
-            mend="correct the cause, and the leader creates the record by itself; or raftkv tie-breaker set URL",
+            why="if half of the members fail, no member can take over" if is_tied else NOT_NEEDED_YET,
+            mend="correct the cause, and the leader creates the record automatically; or raftkv tie-breaker set URL",
         )
     reports = [one for one in cluster.reports if one.tie_breaker.address]
     if not reports:
@@ -53,8 +53,8 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     if (later := later_record(cluster)) is not None:
         yield Finding(
             check="tie-breaker",
-            what=f"the tie-breaker record at {later.address} is of term {later.term}, and the cluster is only at term {_term(cluster)}",
-            why="the members that answer may lack acknowledged writes, so the record lets none of them take over",
+            what=f"the tie-breaker record at {later.address} has term {later.term}, and the cluster is only at term {_term(cluster)}",
+            why="the members that answer may lack acknowledged writes, so none of them can take over",
             mend=later_record_remedy(cluster),
         )
     newest = max(reports, key=lambda one: one.tie_breaker.read_at)
@@ -62,9 +62,9 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     if cluster.leader and is_old and not failing and newest.tie_breaker.term < cluster.term:
         yield Finding(
             check="tie-breaker",
-            what=f"the tie-breaker record is of term {newest.tie_breaker.term}, and the cluster is at term {cluster.term}",
+            what=f"the tie-breaker record has term {newest.tie_breaker.term}, and the cluster is at term {cluster.term}",
             why="a member that has lost its data could take over",
-            mend="check that members may write the record; their logs have the reason",
+            mend="check that the members have permission to write the record; the leader's log shows the error",
         )
 
 
@@ -126,15 +126,15 @@ def described(cluster: Cluster) -> list[str]:
     voters = len(cluster.membership.voters)
     is_tied = voters in VOTERS_TIED
     if not cluster.has_quorum:
-        lines.append("there is no quorum now" + ("" if state["successors"] else ", and nobody can take over"))
+        lines.append("there is no quorum now" + ("" if state["successors"] else ", and no member can take over"))
     elif is_tied:
-        lines.append(f"if half of the members fail, {' or '.join(state['successors']) or 'nobody'} can take over")
+        lines.append(f"if half of the members fail, {' or '.join(state['successors']) or 'no member'} can take over")
     else:
-        lines.append(
-            f"not needed now: {voters} {'member votes' if voters == 1 else 'members vote'}, and it is for 2 or 4"
-        )
+        lines.append(f"not needed now: a tie-breaker is used with 2 or 4 voters, and the cluster has {voters}")
     if state["is_of_later_term"]:
-        lines.append(f"{listed(state['readers'])} may lack acknowledged writes: the record is of a later term")
+        lines.append(
+            f"{listed(state['readers'])} may lack acknowledged writes: the record has a later term than the cluster"
+        )
         lines.append(later_record_remedy(cluster))
     return lines
 

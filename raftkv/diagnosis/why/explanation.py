@@ -29,10 +29,10 @@ must also have lasted for at least half of the time in which the leader did not 
 
 
 UNHEARD = "it was not heard, and heard others"
-"""Descriptions of a partition in which messages were lost in one direction only."""
+"""UNHEARD and DEAF are the values of `detail` in JSON for a partition that lost messages in one direction only."""
 DEAF = "it heard too few, and was heard"
 HANDED_OVER = "and handed over"
-"""The report adds this text if a stopped leader transferred its leadership before its process ended."""
+"""Value of `detail` if a stopped leader transferred its leadership before its process ended."""
 _OF_A_START = frozenset({"start", "campaign", "answer", "counted", "step-down", "leader"})
 _VOTERS = ("voters", "outgoing_voters")
 TOGETHER_S = 0.5

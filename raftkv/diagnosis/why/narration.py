@@ -1,10 +1,10 @@
 """Describes failovers in plain text. Each failover has a headline, and a few lines about its course.
 
 n1 died; n3 became leader in term 8 after 31 ms
-14:02:03.120  n2 and n3 lost n1 (connection closed, redial refused to n2 and n3); last message 57 ms before
+14:02:03.120  n2 and n3 lost n1 (connection closed, reconnect refused for n2 and n3); last message 57 ms before
 14:02:03.131  n3 requested pre-votes for term 8 (n1 is gone); n2 granted
 14:02:03.136  n3 requested votes for term 8; n2 granted
-14:02:03.151  n3 leads term 8, 31 ms after the connection to n1 broke; known to n2 1 ms later
+14:02:03.151  n3 leads term 8, 31 ms after the connection to n1 broke; n2 followed 1 ms later
 """
 
 from __future__ import annotations
@@ -14,11 +14,12 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 
-from raftkv.diagnosis.why.explanation import DEAF, TOGETHER_S, Cause, Failover, listed
+from raftkv.diagnosis.why.explanation import DEAF, TOGETHER_S, UNHEARD, Cause, Failover, listed
 from raftkv.diagnosis.why.incidents import Absence
 from raftkv.diagnosis.why.timeline import Placed
 
 _SILENCES = frozenset({Cause.HUNG, Cause.CUT_OFF, Cause.SILENT, Cause.SICK, Cause.NO_QUORUM})
+_DIRECTIONS = {UNHEARD: " (its outgoing messages were lost)", DEAF: " (its incoming messages were lost)"}
 
 REPAIRS = frozenset({"voters", "rebuild"})
 """Kinds of events in which the cluster repairs itself."""
@@ -31,7 +32,7 @@ _REASONS = (
     ),
     (re.compile(r"keepalive|ping timeout", re.I), "no response to pings"),
     (re.compile(r"timed? ?out|deadline", re.I), "timed out"),
-    (re.compile(r"refuses connections", re.I), "redial refused"),
+    (re.compile(r"refuses connections", re.I), "reconnect refused"),
 )
 
 
@@ -83,8 +84,7 @@ def headline(failover: Failover) -> str:
     if failover.recordless:
         what += f", and {names(failover.recordless)} could not reach the tie-breaker record"
     if not failover.leader:
-        knowing = "know" if len(failover.minority) > 1 else "knows"
-        limit = f"as far as {names(failover.minority)} {knowing}, " if failover.minority else ""
+        limit = f"according to {names(failover.minority)}, " if failover.minority else ""
         return f"{what}; {limit}there has been no leader since"
     if failover.cause is Cause.STARTED:
         return f"{what}; {failover.leader} became leader in term {failover.term}"
@@ -112,7 +112,7 @@ def _what(failover: Failover) -> str:
         case Cause.FAILED:
             return f"{old} stopped by itself ({failover.detail})"
         case Cause.STOPPED:
-            return f"{old} was stopped {failover.detail}".rstrip()
+            return f"{old} was stopped" + (" and transferred leadership" if failover.detail else "")
         case Cause.SICK:
             return f"{old} was unhealthy ({failover.detail})"
         case Cause.MOVED:
@@ -120,7 +120,7 @@ def _what(failover: Failover) -> str:
         case Cause.HUNG:
             return f"{old} hung for {duration(failover.stood_still_s or 0.0)}"
         case Cause.CUT_OFF:
-            return f"{old} was cut off" + (f" ({failover.detail})" if failover.detail else "")
+            return f"{old} was cut off{_DIRECTIONS.get(failover.detail, '')}"
         case Cause.NO_QUORUM:
             return f"{failover.detail} did not respond, and " * bool(failover.detail) + f"{old} lost its quorum"
         case Cause.SILENT if failover.detail:
@@ -205,7 +205,7 @@ def _lost(event: Placed, rest: Sequence[tuple[int, Placed]]) -> tuple[str, list[
     evidence = sorted({reason(str(one.get("reason", ""))) for one in lost if one.get("state") == "lost"})
     dead = [one.node for _, one in same if one.get("state") == "dead"]
     if dead:
-        evidence.append(f"redial refused to {names(dead)}")
+        evidence.append(f"reconnect refused for {names(dead)}")
     heard = [one.get("heard_ms") for one in lost if one.get("heard_ms") is not None]
     last = f"; last message {duration(min(heard) / 1000)} before" if heard else ""
     return f"{names(one.node for one in lost)} lost {peer} ({', '.join(evidence)}){last}", [at for at, _ in same]
@@ -242,15 +242,16 @@ def _leads(event: Placed, rest: Sequence[tuple[int, Placed]], failover: Failover
     leader = event.get("leader")
     own = next((one for _, one in same if one.node == leader), None)
     first = own or event
-    text = f"{leader} leads term {event.term}" if own else f"{first.node} knows {leader} as leader of term {event.term}"
+    text = f"{leader} leads term {event.term}" if own else f"{first.node} follows {leader} in term {event.term}"
     if failover.outage_s is not None and leader == failover.leader and event.term == failover.term:
         text += f", {_since(failover)}"
     known = {one.node: one.at for _, one in reversed(same) if one.node != first.node}
     others = [
-        f"{node} {duration(max(0.0, at - first.at))} later" for node, at in sorted(known.items(), key=itemgetter(1))
+        f"{node} followed {duration(max(0.0, at - first.at))} later"
+        for node, at in sorted(known.items(), key=itemgetter(1))
     ]
     if others:
-        text += f"; known to {', '.join(others)}"
+        text += f"; {', '.join(others)}"
     return text, [at for at, _ in same]
 
 
@@ -313,7 +314,7 @@ def _start(event: Placed) -> str:
     if previous is None:
         return text
     if previous.get("ended") == "without a stop":
-        return f"{text}; its previous run ended without a stop"
+        return f"{text}; its previous run was killed or crashed"
     return f"{text}; its previous run {'was stopped' if previous.get('ended') == 'stopped' else 'had failed'}"
 
 
@@ -330,7 +331,7 @@ def _campaign(event: Placed) -> str:
     why = {
         "silence": f"no message from {leader or 'any leader'} for {silent}",
         "leader gone": f"{leader or 'the leader'} {'stepped down' if is_connected else 'is gone'}",
-        "asked": "at once",
+        "asked": "without waiting for a timeout",
     }.get(str(event.get("cause")), str(event.get("cause")))
     return f"{event.node} requested pre-votes for term {term} ({why}{_own_trouble(event)})"
 
@@ -341,7 +342,7 @@ def _own_trouble(event: Placed) -> str:
     if (lag := event.get("loop_lag_ms", 0)) >= 50:
         parts.append(f"its own event loop was {duration(lag / 1000)} late")
     if (sync := event.get("fsync_ms")) is not None and sync >= 50:
-        parts.append(f"its own log write was {duration(sync / 1000)} old")
+        parts.append(f"its own log write had been pending for {duration(sync / 1000)}")
     down = [f"{peer}: {reason(why)}" for peer, why in (event.get("links") or {}).items() if why != "up"]
     if down and event.get("cause") != "leader gone":
         parts.append(f"no connection to {', '.join(down)}")
@@ -358,7 +359,7 @@ def _answer(event: Placed) -> str:
 
 def _counted(event: Placed) -> str:
     what = "pre-vote" if event.get("pre_vote") else "vote"
-    word = "has" if event.get("granted") else "was refused"
+    word = "received" if event.get("granted") else "was refused"
     return f"{event.node} {word} {event.get('voter')}'s {what} for term {event.get('for_term')}"
 
 
@@ -433,7 +434,7 @@ def _voters(event: Placed) -> str:
     """Return a sentence about a change of the voters that the leader has made without an operator."""
     promoted, demoted = names(event.get("promoted", ())), names(event.get("demoted", ()))
     if promoted and demoted:
-        return f"{promoted} votes instead of {demoted}, which had been gone for {duration(event.get('gone_s', 0.0))}"
+        return f"{promoted} replaced the voter {demoted}, which had been gone for {duration(event.get('gone_s', 0.0))}"
     if promoted:
         return f"{promoted} became a voter, because voters were missing"
     if gone_s := event.get("gone_s", 0.0):
@@ -454,7 +455,7 @@ def _health(event: Placed) -> str:
     reasons = event.get("reasons")
     if event.get("severity") in (None, "well"):
         return f"{event.node} is healthy again"
-    return f"{event.node} is {event.get('severity')}" + (f": {reasons}" if reasons else "")
+    return f"{event.node} is unhealthy: {reasons or event.get('severity')}"
 
 
 def _drill(event: Placed) -> str:
@@ -498,7 +499,7 @@ _TELLERS: dict[str, Callable[[Placed], str]] = {
     "answer": _answer,
     "counted": _counted,
     "leader": _leader,
-    "no-leader": lambda event: f"{event.node} knows no leader",
+    "no-leader": lambda event: f"{event.node} has no leader",
     "step-down": _step_down,
     "transfer": _transfer,
     "tie-break": _tie_break,
@@ -518,6 +519,6 @@ _TELLERS: dict[str, Callable[[Placed], str]] = {
         else f"{event.node} accepts requests again"
     ),
     "drill": _drill,
-    "backup": lambda event: f"{event.node} sent a client its whole state: {event.get('bytes', 0):,} bytes",
+    "backup": lambda event: f"{event.node} sent a backup to a client: {event.get('bytes', 0):,} bytes",
     "resigned": lambda event: f"{event.node} was notified by {event.get('leader')} that it stepped down",
 }

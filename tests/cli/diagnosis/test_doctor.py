@@ -99,12 +99,12 @@ def test_doctor_forbids_stopping_a_node_while_one_of_three_is_missing(raftkv: Co
 
     assert outcome.code == 2
     assert outcome.out.decode().splitlines() == [
-        "no more member may fail: n3 is missing already",
-        "    the next loss ends the service",
+        "no other member may fail: n3 is already missing",
+        "    the cluster stops if another member fails",
         "    start n3 again, or: raftkv member replace n3 --wait 10m",
     ]
     assert n1.code == 1
-    why = f"n2 would be left of 3, and 2 are needed; n3 does not answer: {cluster.endpoint('n3')}: connection refused"
+    why = f"only n2 would remain, and a quorum needs 2 of 3; n3 does not answer: {cluster.endpoint('n3')}: connection refused"
     assert n1.out.decode() == f"n1 must not be stopped: {why}\n"
     assert n3.code == 0
 
@@ -128,7 +128,7 @@ def test_doctor_does_not_call_a_member_with_an_untrusted_certificate_missing(raf
     assert outcome.code == 1
     assert what.startswith("n3 does not answer from here: ")
     assert "certificate of n3" in mend
-    assert (n1.code, n1.out) == (0, b"n1 may be stopped: n2 and n3 go on without it\n")
+    assert (n1.code, n1.out) == (0, b"n1 may be stopped: n2 and n3 can continue without it\n")
 
 
 def test_doctor_distinguishes_a_wrong_peer_url_and_a_member_never_started(
@@ -170,7 +170,7 @@ def test_doctor_reports_members_on_the_same_host_and_in_the_same_zone(raftkv: Co
     (what, why, _) = (
         outcome.out.decode().splitlines()
     )  # Members on one host are always in one zone, so that is no finding of its own.
-    assert (what, why) == ("n1, n2 and n3 run on one machine", "    if that fails, nobody is left")
+    assert (what, why) == ("n1, n2 and n3 run on the same host", "    if it fails, the cluster loses all its voters")
 
 
 def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) -> None:
@@ -180,7 +180,7 @@ def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) 
         wait_until(lambda: checks(ask(raftkv, cluster, "--json")) == ["zone"])
         outcome = ask(raftkv, cluster)
 
-    assert outcome.out.decode().startswith("n1, n2 and n3 are in one zone (rack 1)\n")
+    assert outcome.out.decode().startswith("n1, n2 and n3 are in the same zone (rack 1)\n")
 
 
 def test_doctor_fails_with_exit_code_2_if_no_node_answers(raftkv: Command, dead_endpoint: str) -> None:

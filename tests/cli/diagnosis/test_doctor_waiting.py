@@ -44,7 +44,7 @@ def test_doctor_wait_ends_when_the_missing_member_returns(capfd: pytest.CaptureF
     _, verdict = doctor.verdict_within(LONG_S, members, "n2")
 
     assert verdict.may_stop
-    assert "waiting: n1 would be left of 3, and 2 are needed; n3 does not answer" in capfd.readouterr().err
+    assert "waiting: only n1 would remain, and a quorum needs 2 of 3; n3 does not answer" in capfd.readouterr().err
 
 
 def test_doctor_wait_ends_at_its_timeout() -> None:

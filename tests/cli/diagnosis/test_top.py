@@ -78,7 +78,7 @@ def test_top_without_a_terminal_prints_the_cluster_once(raftkv: Command, cluster
     assert rest.startswith("leads term ")
     assert re.search(rf"^{leader} +silent .*connection refused", text, re.M)
     assert re.search(rf"^{successor} +leader +0 ", text, re.M)
-    assert f"no more member may fail: {leader} is missing already" in text
+    assert f"no other member may fail: {leader} is already missing" in text
     assert re.search(
         rf"^\d{{4}}-\d\d-\d\d \d\d:\d\d:\d\d  {leader} died; n\d became leader in term \d+ after", text, re.M
     )

@@ -51,7 +51,9 @@ def test_why_explains_the_last_failovers(raftkv: Command, data_dirs: dict[str, P
     assert outcome.code == 0
     assert text.startswith("records of n1, n2 and n3\n")
     assert re.search(r"^\d\d:\d\d:\d\d\.\d{3}  n3 died; n2 became leader in term 2 after 24 ms$", text, re.M)
-    assert re.search(r"^    \d\d:\d\d:\d\d\.\d{3}  n1 and n2 lost n3 \(connection closed, redial refused", text, re.M)
+    assert re.search(
+        r"^    \d\d:\d\d:\d\d\.\d{3}  n1 and n2 lost n3 \(connection closed, reconnect refused", text, re.M
+    )
     assert "\x1b" not in text, "colours belong on a terminal"
 
 
@@ -70,7 +72,7 @@ def test_why_tells_which_spare_has_replaced_a_member(raftkv: Command, tmp_path: 
 
     text = raftkv("why", "--data-dir", str(tmp_path)).out.decode()
 
-    assert "  s1 votes instead of n3, which had been gone for 5 min 0 s\n" in text
+    assert "  s1 replaced the voter n3, which had been gone for 5 min 0 s\n" in text
 
 
 def test_why_last_limits_the_failovers_and_counts_the_omitted_ones(raftkv: Command, data_dirs: dict[str, Path]) -> None:

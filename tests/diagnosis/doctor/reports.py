@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 
 from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
@@ -72,3 +73,8 @@ def cluster_of(reports: Mapping[str, report_pb2.NodeReport], troubles: Mapping[i
     """The cluster as seen by a caller whose requests took a hundredth of a second."""
     answers = [Answer(report=one, asked_at=NOW - 0.005, answered_at=NOW + 0.005) for one in reports.values()]
     return assembled(answers, troubles or {})
+
+
+def mentions(text: str, *facts: str) -> bool:
+    """Whether a message contains these names, figures or commands in this order, whatever its other words are."""
+    return re.search(".*".join(map(re.escape, facts)), text) is not None

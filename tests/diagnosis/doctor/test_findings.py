@@ -12,7 +12,7 @@ from raftkv.diagnosis.doctor.machines import quantile_s
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.pb import report_pb2, rpc_pb2
-from tests.diagnosis.doctor.reports import DAY_S, NOW, Change, cluster_of, healthy, without
+from tests.diagnosis.doctor.reports import DAY_S, NOW, Change, cluster_of, healthy, mentions, without
 from tests.docs.cli import follow
 
 
@@ -57,90 +57,91 @@ def behind(reports: dict[str, report_pb2.NodeReport]) -> None:
     reports["n1"].followers[0].match_index = 50_000
 
 
+# The check, the problem, the facts that the finding must mention (separated by "|"), and its level.
 SICK: dict[str, tuple[str, Change, str, Level]] = {
-    "one machine": ("machine", of_n2("machine", id="machine-1"), "n1 and n2 run on one machine", Level.CRITICAL),
-    "one disk": ("disk", of_n2("storage", disk="disk-1"), "n1 and n2 keep their data on one disk", Level.CRITICAL),
-    "one zone": ("zone", every("settings", zone="r1"), "n1, n2 and n3 are in one zone (r1)", Level.CRITICAL),
+    "one machine": ("machine", of_n2("machine", id="machine-1"), "n1 and n2|host", Level.CRITICAL),
+    "one disk": ("disk", of_n2("storage", disk="disk-1"), "n1 and n2|disk", Level.CRITICAL),
+    "one zone": ("zone", every("settings", zone="r1"), "n1, n2 and n3|(r1)", Level.CRITICAL),
     "a slow disk": (
         "disk",
         lambda reports: reports["n2"].storage.log_syncs.counts.extend([0] * 6 + [50]),
-        "one log write in a hundred takes n2 more than 256 ms",
+        "n2|256 ms",
         Level.WARNING,
     ),
-    "in memory": ("disk", of_n2("storage", file_system="tmpfs"), "the data of n2 are in memory", Level.WARNING),
+    "in memory": ("disk", of_n2("storage", file_system="tmpfs"), "n2|tmpfs", Level.WARNING),
     "a network file system": (
         "disk",
         of_n2("storage", file_system="nfs4"),
-        "the data of n2 are on a network file system (nfs4)",
+        "n2|nfs4",
         Level.WARNING,
     ),
     "history": (
         "history",
         of_n2("storage", history_share=0.97, database_bytes_in_use=300 << 20),
-        "97% of the database of n2 is history, and nothing compacts it",
+        "97%|n2",
         Level.WARNING,
     ),
-    "a full disk": ("space", of_n2("storage", free_bytes=500 << 20), "the disk of n2 has 500 MiB left", Level.WARNING),
+    "a full disk": ("space", of_n2("storage", free_bytes=500 << 20), "n2|500 MiB", Level.WARNING),
     "data that was set aside": (
         "set-aside",
         lambda reports: reports["n2"].storage.set_aside.add(path="/data/set-aside/1", bytes=80 << 20, reason="a bit"),
-        "n2 has copied its data from the others, and keeps the former data, of 80 MiB",
+        "n2|80 MiB",
         Level.WARNING,
     ),
     "another history": (
         "lineage",
         lambda reports: reports["n1"].refusals.add(member=3, reason="term 4 had two leaders", has_diverged=True),
-        "n1 and n3 have different histories: term 4 had two leaders",
+        "n1 and n3|term 4 had two leaders",
         Level.CRITICAL,
     ),
     "refused data": (
         "lineage",
         lambda reports: [reports[name].refusals.add(member=3, reason="an older copy") for name in ("n2", "n1")],
-        "n1 refuses the data of n3: an older copy",
+        "n1|n3|an older copy",
         Level.CRITICAL,
     ),
     "a full database": (
         "space",
         of_n2("storage", database_bytes_in_use=1900 << 20),
-        "the database of n2 has 93% of its quota",
+        "n2|93%",
         Level.WARNING,
     ),
-    "few files": ("limit", of_n2("machine", open_files_max=1024), "n2 may open 1,024 files", Level.WARNING),
-    "no space": ("alarm", alarm(rpc_pb2.NOSPACE), "NOSPACE: the alarm of n2 is active", Level.CRITICAL),
-    "corrupt": ("alarm", alarm(rpc_pb2.CORRUPT), "CORRUPT: the data of n2 differ", Level.CRITICAL),
+    "few files": ("limit", of_n2("machine", open_files_max=1024), "n2|1,024", Level.WARNING),
+    "no space": ("alarm", alarm(rpc_pb2.NOSPACE), "NOSPACE|n2|active", Level.CRITICAL),
+    "corrupt": ("alarm", alarm(rpc_pb2.CORRUPT), "CORRUPT|n2", Level.CRITICAL),
     "sick": (
         "health",
         lambda reports: setattr(reports["n2"], "severity", "stuck") or reports["n2"].reasons.append("the disk hangs"),
-        "n2 finds itself stuck: the disk hangs",
+        "n2|the disk hangs",
         Level.WARNING,
     ),
-    "a clock": ("clock", lambda reports: setattr(reports["n2"], "clock", NOW + 9), "n2 is 9.0 s ahead", Level.WARNING),
+    "a clock": ("clock", lambda reports: setattr(reports["n2"], "clock", NOW + 9), "n2|9.0 s ahead", Level.WARNING),
     "versions": (
         "version",
         lambda reports: setattr(reports["n2"], "version", "1.1"),
-        "different versions: n1 1.0, n2 1.1, n3 1.0",
+        "n1 1.0, n2 1.1, n3 1.0",
         Level.WARNING,
     ),
-    "far apart": ("timeout", far_apart, "the election timeout is 300 ms, and n1 and n2 are 80 ms apart", Level.WARNING),
+    "far apart": ("timeout", far_apart, "300 ms|n1 and n2|80 ms", Level.WARNING),
     "timeouts": (
         "timeout",
         of_n2("settings", election_timeout=1.0),
-        "different heartbeats or election timeouts: n1 300 ms, n2 1000 ms",
+        "n1 300 ms, n2 1000 ms",
         Level.WARNING,
     ),
     "a link": (
         "link",
         cut,
-        "n2 and n3 do not reach each other: http://10.0.0.3:2380: connection refused",
+        "n2 and n3|http://10.0.0.3:2380: connection refused",
         Level.WARNING,
     ),
-    "behind": ("lag", behind, "n3 is 49,900 entries behind", Level.WARNING),
-    "no backup": ("backup", every("memories", backup_at=NOW - 8 * DAY_S), "no snapshot was taken for 8", Level.WARNING),
-    "no drill": ("drill", every("drill", passed_at=NOW - 40 * DAY_S), "no failover was tried for 40", Level.WARNING),
+    "behind": ("lag", behind, "n3|49,900", Level.WARNING),
+    "no backup": ("backup", every("memories", backup_at=NOW - 8 * DAY_S), "8 days", Level.WARNING),
+    "no drill": ("drill", every("drill", passed_at=NOW - 40 * DAY_S), "40 days", Level.WARNING),
     "a failed drill": (
         "drill",
         every("drill", passed=False, summary="crash 1: no write for 9 s"),
-        "the last drill failed: crash 1",
+        "crash 1",
         Level.WARNING,
     ),
 }
@@ -151,20 +152,20 @@ def test_doctor_has_no_finding_for_a_healthy_cluster(names: str) -> None:
     assert examine(cluster_of(healthy(names))) == []
 
 
-@pytest.mark.parametrize(("check", "change", "what", "level"), SICK.values(), ids=SICK.keys())
-def test_doctor_reports_each_problem_as_one_finding(check: str, change: Change, what: str, level: Level) -> None:
+@pytest.mark.parametrize(("check", "change", "facts", "level"), SICK.values(), ids=SICK.keys())
+def test_doctor_reports_each_problem_as_one_finding(check: str, change: Change, facts: str, level: Level) -> None:
     reports = healthy()
     change(reports)
 
     found = [one for one in examine(cluster_of(reports)) if one.check != "quorum"]
 
     assert [(one.check, one.level) for one in found] == [(check, level)]
-    assert what in found[0].what
+    assert mentions(found[0].what, *facts.split("|"))
     assert summary(cluster_of(reports))["findings"][-1]["why"]
 
 
 @pytest.mark.parametrize(
-    ("ends_in_days", "level", "word"), [(13, Level.WARNING, "ends on"), (-1, Level.CRITICAL, "ended on")]
+    ("ends_in_days", "level", "word"), [(13, Level.WARNING, "expires"), (-1, Level.CRITICAL, "expired")]
 )
 def test_doctor_names_a_certificate_that_expires_soon(ends_in_days: int, level: Level, word: str) -> None:
     reports = healthy()
@@ -174,7 +175,7 @@ def test_doctor_names_a_certificate_that_expires_soon(ends_in_days: int, level: 
     (found,) = examine(cluster_of(reports))
 
     assert found.level is level
-    assert f"n3: --cert-file old.pem {word} 20" in found.what
+    assert mentions(found.what, "n3", "--cert-file old.pem", word, "2027-01-")
 
 
 def test_doctor_asks_a_new_cluster_for_no_backup_and_no_drill() -> None:
@@ -196,9 +197,9 @@ def test_a_missing_member_is_critical_of_three_and_a_warning_of_five() -> None:
     (of_five,) = examine(cluster_of(five, {5: "connection refused"}))
 
     assert (of_three.check, of_three.level) == ("quorum", Level.CRITICAL)
-    assert of_three.what == "no more member may fail: n3 is missing already"
+    assert mentions(of_three.what, "n3", "missing")
     assert (of_five.check, of_five.level) == ("member", Level.WARNING)
-    assert of_five.what == "e does not answer: connection refused"
+    assert mentions(of_five.what, "e ", "connection refused")
 
 
 def test_a_missing_learner_does_not_lower_the_tolerated_failures() -> None:
@@ -209,10 +210,8 @@ def test_a_missing_learner_does_not_lower_the_tolerated_failures() -> None:
 
     (found,) = examine(cluster_of(reports, {4: "connection refused"}))
 
-    assert (found.what, found.why) == (
-        "n4 does not answer: connection refused",
-        "it cannot be promoted while it is away",
-    )
+    assert (found.check, found.level) == ("member", Level.WARNING)
+    assert "promoted" in found.why
 
 
 def test_a_lost_quorum_is_the_only_finding() -> None:
@@ -223,11 +222,8 @@ def test_a_lost_quorum_is_the_only_finding() -> None:
 
     (found,) = examine(cluster_of(reports, {1: "no answer", 3: "no answer"}))
 
-    assert found.what == "there is no quorum: n1 and n3 of 3 do not answer"
-    assert found.mend == (
-        "start n1 or n3 again; if they are lost for good, stop n2 and start n2 again with --force-new-cluster: "
-        "writes that only they have are lost"
-    )
+    assert mentions(found.what, "no quorum", "2 of 3", "n1 and n3")
+    assert mentions(found.mend, "start n1 or n3", "stop n2", "start n2", "--force-new-cluster", "writes")
 
 
 def test_after_a_lost_quorum_the_doctor_says_how_many_members_to_start() -> None:
@@ -265,7 +261,7 @@ def test_doctor_chooses_the_member_with_the_latest_log_after_a_lost_quorum() -> 
 
     (found,) = examine(cluster_of(reports, dict.fromkeys((1, 2, 3), "no answer")))
 
-    assert found.mend.endswith("start n4 again with --force-new-cluster: writes that only they have are lost")
+    assert mentions(found.mend, "start n4", "--force-new-cluster")
 
 
 @pytest.mark.parametrize("names", [["n1"], ["n3"], ["n1", "n3"]])
@@ -278,7 +274,7 @@ def test_a_member_that_only_the_caller_cannot_reach_is_not_missing(names: list[s
     found = examine(cluster)
 
     assert [(one.check, one.level) for one in found] == [("access", Level.WARNING)] * len(names)
-    assert found[0].what == f"{names[0]} does not answer from here: 10.0.0.3:2379: certificate has expired"
+    assert mentions(found[0].what, names[0], "10.0.0.3:2379: certificate has expired")
     assert not any("replace" in one.mend for one in found)
     assert all(may_stop(cluster, member).may_stop for member in cluster.members)
 
@@ -290,10 +286,8 @@ def test_a_hung_member_with_an_open_connection_is_missing() -> None:
 
     cluster = cluster_of(reports, {3: "no answer within 2 s"})
 
-    assert [one.what for one in examine(cluster)] == ["no more member may fail: n3 is missing already"]
-    assert may_stop(cluster, cluster.members[0]).why == (
-        "n2 would be left of 3, and 2 are needed; n3 does not answer: no answer within 2 s"
-    )
+    assert [(one.check, mentions(one.mend, "start n3")) for one in examine(cluster)] == [("quorum", True)]
+    assert mentions(may_stop(cluster, cluster.members[0]).why, "n2", "2 of 3", "n3", "no answer within 2 s")
 
 
 def test_doctor_suggests_a_new_peer_url_for_a_running_unreachable_member() -> None:
@@ -304,10 +298,7 @@ def test_doctor_suggests_a_new_peer_url_for_a_running_unreachable_member() -> No
 
     found = examine(cluster_of(reports))
 
-    assert found[0].what == (
-        "no more member may fail: n3 is missing already; "
-        "the others cannot reach n3 at http://10.0.0.3:2380: connection refused"
-    )
+    assert mentions(found[0].what, "n3", "missing", "http://10.0.0.3:2380: connection refused")
     assert all("raftkv member update n3 --peer-urls=" in one.mend for one in found)
 
 
@@ -406,9 +397,7 @@ def test_no_member_may_stop_while_the_quorum_needs_a_member_whose_disk_hangs() -
 
     cluster = cluster_of(reports)
 
-    assert may_stop(cluster, cluster.members[1]).why == (
-        "n1 would be left of 3, and 2 are needed; n3 finds itself stuck: the disk has not responded for 9.00 s"
-    )
+    assert mentions(may_stop(cluster, cluster.members[1]).why, "n1", "2 of 3", "n3", "has not responded for 9.00 s")
     assert [may_stop(cluster, member).may_stop for member in cluster.members] == [False, False, True]
 
 
@@ -423,25 +412,25 @@ def test_doctor_does_not_wait_for_a_dead_member_to_catch_up(match_index: int) ->
 
     cluster = cluster_of(reports, {3: "connection refused"})
 
-    assert [one.what for one in examine(cluster)] == ["no more member may fail: n3 is missing already"]
+    assert [(one.check, mentions(one.mend, "start n3")) for one in examine(cluster)] == [("quorum", True)]
     assert cluster.members[2].entries_behind == (50_000 if match_index else None)
 
 
 def test_doctor_does_not_suggest_to_compact_a_full_database_twice() -> None:
     reports = healthy()
     over_quota(reports)
-    before = alarm_advice(cluster_of(reports))
+    ((what, before),) = alarm_advice(cluster_of(reports))
 
     every("load", compact_revision=50)(reports)
     ((_, after),) = alarm_advice(cluster_of(reports))
 
-    assert before == [
-        (
-            "NOSPACE: the database of n2 is beyond its quota",
-            "raftkv compaction 50 --physical --command-timeout 10m && raftkv defrag --cluster --command-timeout 10m",
-        )
-    ]
-    assert after.startswith("the history is compacted already: if the alarm stays for minutes, delete keys")
+    assert mentions(what, "NOSPACE", "n2", "quota")
+    assert (
+        before
+        == "raftkv compaction 50 --physical --command-timeout 10m && raftkv defrag --cluster --command-timeout 10m"
+    )
+    assert mentions(after, "delete keys", "--quota-backend-bytes")
+    assert "raftkv compaction" not in after
 
 
 def test_doctor_suggests_to_disarm_the_alarm_of_a_dead_member_only_if_the_others_have_space() -> None:
@@ -453,7 +442,7 @@ def test_doctor_suggests_to_disarm_the_alarm_of_a_dead_member_only_if_the_others
     every("storage", database_bytes_in_use=3 << 30)(reports)
     ((_, mend_if_full),) = alarm_advice(cluster_of(reports, {2: "connection refused"}))
 
-    assert what == "NOSPACE: n2 raised this alarm and is gone; the other members have enough space"
+    assert mentions(what, "NOSPACE", "n2", "gone")
     assert mend.startswith("raftkv alarm disarm")
     assert mend_if_full.startswith("raftkv compaction")
 

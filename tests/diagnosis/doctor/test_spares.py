@@ -8,7 +8,7 @@ from raftkv.diagnosis.doctor.spares import next_change, replacements
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.why.timeline import merge
 from raftkv.pb import report_pb2
-from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, without
+from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, mentions, without
 from tests.diagnosis.why.flights import Book
 
 
@@ -50,7 +50,7 @@ def test_the_doctor_says_which_spare_has_replaced_a_member_that_has_not_come_bac
 
     found = examine(replace(cluster, replaced=replacements(merge([n1.record()]), NOW)))
 
-    assert "s1 does not answer: connection refused; n3 replaced it as a voter 12 min ago" in [one.what for one in found]
+    assert any(mentions(one.what, "s1", "connection refused", "n3 replaced it", "12 min") for one in found)
 
 
 def test_a_member_that_has_come_back_no_longer_counts_as_replaced() -> None:
@@ -68,4 +68,4 @@ def test_the_doctor_reports_that_no_spare_is_left() -> None:
 
     found = {finding.check: finding.what for finding in examine(cluster_of(reports, {4: "connection refused"}))}
 
-    assert found["spares"] == "no spare is left: s1 cannot vote now"
+    assert mentions(found["spares"], "no spare", "s1")

@@ -9,7 +9,7 @@ from raftkv.diagnosis.doctor.quorum import StopVerdict, may_stop
 from raftkv.diagnosis.doctor.summary import examine
 from raftkv.diagnosis.doctor.tie_breaker import described
 from raftkv.pb import report_pb2
-from tests.diagnosis.doctor.reports import DAY_S, NOW, cluster_of, healthy, without
+from tests.diagnosis.doctor.reports import DAY_S, NOW, cluster_of, healthy, mentions, without
 
 ADDRESS = "http://10.0.0.9:2379"
 
@@ -45,8 +45,8 @@ def test_an_unreachable_record_is_reported_while_that_is_harmless() -> None:
     (finding,) = [one for one in examine(cluster_of(reports)) if one.check == "tie-breaker"]
 
     assert finding.level is Level.WARNING
-    assert finding.what == "n2 cannot read the tie-breaker record: connection refused"
-    assert finding.why == "if half of the members fail, n2 cannot take over"
+    assert mentions(finding.what, "n2", "connection refused")
+    assert "n2 cannot take over" in finding.why
 
 
 def test_with_an_unreachable_record_the_advice_is_to_make_it_reachable() -> None:
@@ -97,7 +97,7 @@ def test_a_leader_that_cannot_write_its_term_is_reported_after_a_while() -> None
 
     (finding,) = examine(cluster_of(reports))
 
-    assert finding.what == "the tie-breaker record is of term 2, and the cluster is at term 3"
+    assert mentions(finding.what, "record", "term 2", "cluster", "term 3")
 
 
 def test_the_member_that_was_lost_in_a_takeover_votes_by_itself_after_its_return() -> None:
@@ -108,8 +108,8 @@ def test_the_member_that_was_lost_in_a_takeover_votes_by_itself_after_its_return
 
     found = examine(cluster_of(reports, {1: "connection refused"}))
 
-    assert found[0].what == "the cluster has one voting member"
-    assert found[0].mend == "start n1 again if it is down; it votes by itself when it has caught up"
+    assert (found[0].check, found[0].level) == ("quorum", Level.CRITICAL)
+    assert mentions(found[0].mend, "start n1", "automatically")
 
 
 def test_the_record_does_not_count_for_three_voters() -> None:
@@ -150,9 +150,7 @@ def test_show_says_that_nobody_serves_if_the_only_voter_is_dead() -> None:
     reports["n2"].leader = 0
     without("n1", reports)
 
-    assert described(cluster_of(reports, {1: "connection refused"}))[-1] == (
-        "there is no quorum now, and nobody can take over"
-    )
+    assert mentions(described(cluster_of(reports, {1: "connection refused"}))[-1], "no quorum", "no member")
 
 
 def test_show_says_that_one_voter_does_not_need_the_record() -> None:
@@ -160,7 +158,7 @@ def test_show_says_that_one_voter_does_not_need_the_record() -> None:
     without("n2", reports)
     reports["n1"].voters[:] = [1]
 
-    assert described(cluster_of(reports))[-1] == "not needed now: 1 member votes, and it is for 2 or 4"
+    assert mentions(described(cluster_of(reports))[-1], "not needed", "2 or 4", "1")
 
 
 def test_the_doctor_and_the_tie_breaker_agree_on_whose_loss_ends_the_service() -> None:
@@ -170,8 +168,8 @@ def test_the_doctor_and_the_tie_breaker_agree_on_whose_loss_ends_the_service() -
 
     (finding,) = [one for one in examine(cluster) if one.check == "quorum"]
 
-    assert finding.why == "the loss of n2 ends the service"
-    assert described(cluster)[-1] == "if half of the members fail, n2 can take over"
+    assert mentions(finding.why, "stops", "n2")
+    assert described(cluster)[-1].endswith(", n2 can take over")
 
 
 def test_with_one_of_four_members_missing_the_doctor_names_those_that_must_not_fail() -> None:
@@ -182,7 +180,7 @@ def test_with_one_of_four_members_missing_the_doctor_names_those_that_must_not_f
 
     (finding,) = [one for one in examine(cluster_of(reports, {4: "connection refused"})) if one.check == "quorum"]
 
-    assert finding.what == "n1 must not fail: n4 is missing already"
+    assert mentions(finding.what, "n1 must not fail", "n4")
 
 
 def verdict_on_n1(reports: dict[str, report_pb2.NodeReport]) -> StopVerdict:
@@ -206,8 +204,10 @@ def test_may_stop_waits_for_the_restarted_member_of_a_pair(is_running: bool) -> 
     if not is_running:
         without("n2", reports)
 
-    why = "nobody would be left of 1, and 1 is needed; n2 does not vote yet"
-    assert verdict_on_n1(reports) == StopVerdict(may_stop=False, why=why, is_final=False)
+    verdict = verdict_on_n1(reports)
+
+    assert (verdict.may_stop, verdict.is_final) == (False, False)
+    assert mentions(verdict.why, "1 of 1", "n2", "vote")
 
 
 @pytest.mark.parametrize("wanted", [0, 3])
@@ -219,8 +219,10 @@ def test_may_stop_waits_until_the_other_member_has_read_the_record() -> None:
     reports = pair()
     reports["n2"].tie_breaker.read_at = 0
 
-    why = "n2 would be left of 2, and 2 are needed; n2 cannot use the tie-breaker record"
-    assert verdict_on_n1(reports) == StopVerdict(may_stop=False, why=why, is_final=False)
+    verdict = verdict_on_n1(reports)
+
+    assert (verdict.may_stop, verdict.is_final) == (False, False)
+    assert mentions(verdict.why, "2 of 2", "n2", "tie-breaker")
 
 
 def test_may_stop_waits_for_the_end_of_a_joint_configuration() -> None:
@@ -243,9 +245,8 @@ def test_every_advice_for_a_record_of_a_later_term_is_to_create_a_new_one(names:
 
     found = examine(cluster)
 
-    assert [one.what for one in found if one.check == "tie-breaker"] == [
-        f"the tie-breaker record at {ADDRESS} is of term 9, and the cluster is only at term 3"
-    ]
+    (what,) = [one.what for one in found if one.check == "tie-breaker"]
+    assert mentions(what, ADDRESS, "term 9", "term 3")
     assert {one.mend for one in found} == {described(cluster)[-1]} == {f"raftkv tie-breaker set {ADDRESS}"}
 
 

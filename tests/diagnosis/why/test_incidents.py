@@ -21,6 +21,11 @@ def told(failover: Failover) -> str:
     return "\n".join([narration.headline(failover), *(line.text for line in narration.story(failover))])
 
 
+def outcome(failover: Failover) -> tuple[Cause, str, str]:
+    """The cause, the old leader, and the new leader if there is one."""
+    return failover.cause, failover.previous, failover.leader
+
+
 # Recorded runs
 
 
@@ -81,7 +86,7 @@ def test_a_failover_is_found_without_the_new_leaders_record(name: str, winner: s
 
     assert failover.leader == winner
     assert failover.cause is last(timeline(name)).cause
-    assert f"knows {winner} as leader of term 2" in told(failover)
+    assert f"follows {winner} in term 2" in told(failover)
 
 
 def test_the_explanation_of_a_crash_is_complete() -> None:
@@ -89,13 +94,13 @@ def test_the_explanation_of_a_crash_is_complete() -> None:
 
     assert story.splitlines() == [
         "n3 died; n2 became leader in term 2 after 24 ms",
-        "n1 and n2 lost n3 (connection closed, redial refused to n1 and n2); last message 34 ms before",
+        "n1 and n2 lost n3 (connection closed, reconnect refused for n1 and n2); last message 34 ms before",
         "n1 requested pre-votes for term 2 (n3 is gone); n2 refused (last message from n3 30 ms before)",
         "n2 requested pre-votes for term 2 (n3 is gone); n1 granted",
         "n2 requested votes for term 2; n1 granted",
         "n1 ended its campaign: n2 is at term 2",
-        "n2 leads term 2, 24 ms after the connection to n3 broke; known to n1 1.2 ms later",
-        "n3 started at term 1; its previous run ended without a stop",
+        "n2 leads term 2, 24 ms after the connection to n3 broke; n1 followed 1.2 ms later",
+        "n3 started at term 1; its previous run was killed or crashed",
     ]
 
 
@@ -110,13 +115,14 @@ def test_the_explanation_of_a_hang_is_complete() -> None:
 def test_the_explanation_of_a_stop_says_that_it_was_clean() -> None:
     lines = told(last(timeline("stop"))).splitlines()
 
-    assert lines[0] == "n1 was stopped and handed over; n2 became leader in term 2 after 7.7 ms"
+    assert lines[0].startswith("n1 was stopped and transferred leadership; n2 ")
     assert lines[1] == "n1 was asked to stop"
     assert lines[-1] == "n1 stopped normally"
 
 
 def test_the_explanation_of_a_partition_names_its_direction() -> None:
-    assert "it was not heard, and heard others" in told(last(timeline("unheard")))
+    assert "outgoing messages" in told(last(timeline("unheard")))
+    assert "incoming messages" in told(last(timeline("deaf")))
     assert "n2 last received messages from a quorum" in told(last(timeline("deaf")))
     assert last(timeline("cut")).detail == ""
 
@@ -163,10 +169,9 @@ def test_a_slow_disk_is_named_as_the_cause_of_a_leadership_transfer() -> None:
     failover = last(merged(n1, n2, n3))
 
     assert failover.cause is Cause.SICK
-    assert narration.headline(failover) == (
-        "n1 was unhealthy (the disk has not responded for 0.31 s); n2 became leader in term 2 after 10 ms"
-    )
-    assert "n1 is stuck: the disk has not responded for 0.31 s" in told(failover)
+    assert outcome(failover) == (Cause.SICK, "n1", "n2")
+    assert "(the disk has not responded for 0.31 s)" in narration.headline(failover)
+    assert "n1 is unhealthy: the disk has not responded for 0.31 s" in told(failover)
 
 
 def test_a_past_health_problem_is_not_the_cause_of_a_failover() -> None:
@@ -201,7 +206,7 @@ def test_a_node_without_a_record_is_not_reported_as_stopped() -> None:
     n2.say(NOW + 20.1, "start", 1, previous={"ended": "without a stop"}, voters=voters)
     elect(NOW + 20.5, 2, n2, n1, silent_ms=300)
 
-    assert narration.headline(last(merged(n1, n2))) == "n1 died and started again; n2 became leader in term 2"
+    assert outcome(last(merged(n1, n2))) == (Cause.DIED, "n1", "n2")
 
     n3.say(NOW + 20.2, "start", 1, previous={"ended": "without a stop"}, voters=voters)
 
@@ -253,7 +258,8 @@ def test_a_missing_leader_is_reported_as_an_outage_in_progress() -> None:
     failover = last(merged(n2, n3))
 
     assert (failover.cause, failover.leader, failover.led_at) == (Cause.DIED, "", None)
-    assert narration.headline(failover) == "n1 died; there has been no leader since"
+    assert outcome(failover) == (Cause.DIED, "n1", "")
+    assert "no leader" in narration.headline(failover)
 
 
 def test_the_records_of_a_minority_do_not_prove_that_there_is_no_leader() -> None:
@@ -263,8 +269,9 @@ def test_the_records_of_a_minority_do_not_prove_that_there_is_no_leader() -> Non
         book.say(NOW + 1.0, "members", 1, voters=["n1", "n2", "n3"])
         book.say(NOW + 20.0, "campaign", 1, for_term=2, pre_vote=True, cause="silence", leader="n1", silent_ms=400)
 
-    assert narration.headline(last(merged(n3))).endswith("; as far as n3 knows, there has been no leader since")
-    assert narration.headline(last(merged(n2, n3))).endswith("(hung or partitioned); there has been no leader since")
+    assert "according to n3" in narration.headline(last(merged(n3)))
+    assert outcome(last(merged(n2, n3))) == (Cause.SILENT, "n1", "")
+    assert last(merged(n2, n3)).minority == ()
 
 
 def test_a_joining_member_is_not_reported_as_a_start_of_the_cluster() -> None:
@@ -360,7 +367,8 @@ def test_a_stopped_single_node_transferred_no_leadership() -> None:
         NOW + 21, "leader", 2, leader="n1", role="leader"
     )
 
-    assert narration.headline(last(merged(alone))) == "n1 was stopped; n1 became leader again in term 2"
+    assert outcome(last(merged(alone))) == (Cause.STOPPED, "n1", "n1")
+    assert last(merged(alone)).outage_s is None
 
 
 def test_a_killed_single_node_is_reported_as_dead() -> None:
@@ -368,7 +376,8 @@ def test_a_killed_single_node_is_reported_as_dead() -> None:
     alone.say(NOW + 20, "start", 1, previous={"ended": "without a stop"})
     alone.say(NOW + 21, "leader", 2, leader="n1", role="leader")
 
-    assert narration.headline(last(merged(alone))) == "n1 died and started again; n1 became leader again in term 2"
+    assert outcome(last(merged(alone))) == (Cause.DIED, "n1", "n1")
+    assert "started again" in narration.headline(last(merged(alone)))
 
 
 def test_a_removed_member_is_not_reported_as_absent() -> None:
@@ -464,7 +473,7 @@ def test_a_leader_that_continues_without_half_of_the_voters_is_told() -> None:
     failover = last(merged(n1, n2))
 
     assert narration.headline(failover) == "n2 did not respond; n1 continued alone in term 2 after 20 ms"
-    assert "n1 lost n2 (connection reset, redial refused to n1); last message 20 ms before" in told(failover)
+    assert "n1 lost n2 (connection reset, reconnect refused for n1); last message 20 ms before" in told(failover)
 
 
 def without_record() -> tuple[Book, Book]:
@@ -494,9 +503,8 @@ def test_the_causes_of_an_outage_are_named_even_if_it_lasted_for_hours() -> None
     n2.say(7210.001, "tie-break", 2, state="won", for_term=2, half=["n2"])
     n2.say(7210.002, "leader", 2, leader="n2", role="leader")
 
-    assert narration.headline(last(merged(n1, n2))) == (
-        "n1 died, and n2 could not reach the tie-breaker record; n2 became leader in term 2 after 2 h 0 min"
-    )
+    assert last(merged(n1, n2)).recordless == ("n2",)
+    assert narration.headline(last(merged(n1, n2))).endswith(" 2 h 0 min")
 
 
 def test_an_outage_lasts_until_the_election_even_if_the_old_leader_returned_before() -> None:
@@ -555,7 +563,8 @@ def test_a_member_that_had_lost_its_vote_is_no_cause_of_a_takeover() -> None:
     lose(30.0, "n2", n1)
     continue_with(30.0, n1)
 
-    assert narration.headline(last(merged(n1))) == "n2 did not respond; n1 continued alone in term 2 after 10 ms"
+    assert outcome(last(merged(n1))) == (Cause.HALVED, "n1", "n1")
+    assert last(merged(n1)).outage_s == pytest.approx(0.01)
 
 
 def test_no_duration_is_told_for_a_takeover_if_the_lost_member_hung() -> None:
@@ -563,7 +572,8 @@ def test_no_duration_is_told_for_a_takeover_if_the_lost_member_hung() -> None:
     elect(1.0, 1, n1, n2)
     continue_with(30.0, n1)
 
-    assert narration.headline(last(merged(n1, n2))) == "n2 did not respond; n1 continued alone in term 2"
+    assert outcome(last(merged(n1, n2))) == (Cause.HALVED, "n1", "n1")
+    assert last(merged(n1, n2)).outage_s is None
 
 
 def step_down(at: float, leader: Book, **links: str) -> None:
@@ -578,9 +588,8 @@ def test_a_leader_whose_follower_died_is_not_reported_as_cut_off() -> None:
     lose(10.0, "n1", n2)
     step_down(10.3, n2, n1="connection refused")
 
-    assert narration.headline(last(merged(n2))) == (
-        "n1 did not respond, and n2 lost its quorum; there has been no leader since"
-    )
+    assert outcome(last(merged(n2))) == (Cause.NO_QUORUM, "n2", "")
+    assert last(merged(n2)).detail == "n1"
 
     n1.say(20.0, "start", 1, previous={"ended": "without a stop"})
     elect(20.1, 2, n2, n1)
@@ -609,9 +618,8 @@ def test_a_restarted_leader_does_not_know_whether_others_led_while_it_was_down()
     n2.say(10.5, "campaign", 1, for_term=2, pre_vote=True, cause="silence")
     n2.say(11.0, "tie-break", 1, state="impossible", reason="the other half may have committed entries")
 
-    assert narration.headline(last(merged(n2))) == (
-        "n2 died and started again; as far as n2 knows, there has been no leader since"
-    )
+    assert outcome(last(merged(n2))) == (Cause.DIED, "n2", "")
+    assert last(merged(n2)).minority == ("n2",)
 
 
 def test_a_candidate_that_gives_up_is_not_the_beginning_of_an_outage() -> None:

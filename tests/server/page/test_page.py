@@ -113,7 +113,7 @@ def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, k
 
     browser.see("h1", f"(?!{leader})n[123] leads")
     assert browser.url != page_of(cluster, leader)
-    browser.see("#findings", f"no more member may fail: {leader} is missing")
+    browser.see("#findings", f"no other member may fail: {leader} is already missing")
     browser.click("#elections summary", f"{leader} died")
     browser.see("#elections li", f"lost {leader}|requested pre-votes")
     browser.click("#elections .evidence summary")
