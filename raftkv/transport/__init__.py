@@ -9,7 +9,7 @@
 
 - `transport.py`: manages all connections of a node.
 - `link.py`: queues the messages to one peer.
-- `packed.py`: encodes the most frequent messages without protobuf.
+- `packed.py`: encodes the most frequent messages in fixed layouts.
 - `streams.py`: connects to peers, and reconnects after a failure.
 - `dialing.py`, `peer_stream.py`: implement gRPC streams over HTTP/2 on the event loop, without extra threads.
 - `handshake.py`: checks the identity of a peer.

@@ -16,10 +16,10 @@ from raftkv.version import CLUSTER_VERSION
 
 PROTOCOL_VERSION = 1
 """Value of the field `protocol_version` in every `Hello`: released versions of raftkv refuse any other value."""
-PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 2
+PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 3
 """Lowest and highest version of the peer protocol that this node supports."""
-PACKED_FRAMES = 2
-"""From this protocol on, a node accepts packed frames (`raftkv.transport.packed`)."""
+PACKED_FIELD = 3
+"""From this protocol on, a node reads the field `Frame.packed` (`raftkv.transport.packed`)."""
 
 
 class PeerIdentities(Protocol):

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import AppendRequest, Message, ProposeRequest
 from raftkv.raft.types import NodeId
-from raftkv.transport.packed import pack
+from raftkv.transport.packed import frame_around, pack
 from raftkv.transport.peer_stream import PeerStream
 from raftkv.wire import FrameEncoder
 
@@ -150,7 +150,7 @@ class PeerLink:
 
         Args:
             stream: the new stream.
-            takes_packed: whether the peer accepts packed frames on this stream.
+            takes_packed: whether the peer reads the field `Frame.packed`.
         """
         older, self._stream = self._stream, stream
         self._takes_packed = takes_packed
@@ -205,9 +205,9 @@ class PeerLink:
         """
         if self._takes_packed and len(self._urgent) + len(self._bulk) == 1:
             queue = self._urgent or self._bulk
-            if (frame := pack(queue[0])) is not None:
+            if (packed := pack(queue[0])) is not None:
                 queue.clear()
-                return frame
+                return frame_around(packed)
         parts = []
         while self._urgent:
             parts.append(_encode(self._urgent.popleft()))

@@ -1,8 +1,7 @@
-"""Packed frames, which peer protocol 2 uses for a frame with a single append request, heartbeat or response.
+"""Fixed layouts for a single append request, heartbeat or response, which travel in the field `Frame.packed`.
 
-A lone write waits while these messages are encoded and decoded one after the other, and protobuf is slow for this. A
-packed frame consists of one byte for its kind, and the fields of its message in a fixed layout. The sender and the
-receiver are those of the stream.
+A lone write waits while these messages are encoded and decoded one after the other, and protobuf's library is slow for
+this. A packed message is one byte for its kind, followed by its fields. Sender and receiver are those of the stream.
 
     1  append request without entries    term, prev_index, prev_term, commit_index, is_notice
     2  append request with one entry     the same, and then the entry's commands; the entry has the request's term
@@ -10,8 +9,12 @@ receiver are those of the stream.
     4  heartbeat                         term, commit_index, read_round, receiver_is_silent
     5  heartbeat response                term, read_round, severity
 
-Numbers begin with the lowest byte. The severity has four bytes, other numbers eight, and a boolean one. All other
-frames are protobuf messages, which never begin with a byte below 8.
+Numbers begin with the lowest byte. The severity has four bytes, other numbers eight, and a boolean one.
+
+The layouts never change. Optional data goes into another field of the frame, or into a message that is not packed.
+
+A member of protocol 2 sends packed messages bare, without a `Frame` around them. They are recognized by their first
+byte, since no protobuf message begins with a byte below 8. This node accepts them, but sends only valid protobuf.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from struct import Struct
 from typing import Any, Final
 
 from raftkv.errors import PeerError
+from raftkv.pb import peer_pb2
+from raftkv.pb.varint import varint
 from raftkv.raft.messages import AppendRequest, AppendResponse, HeartbeatRequest, HeartbeatResponse, Message
 from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.wire import COUNTER_MAX, check_append
@@ -30,10 +35,26 @@ _append: Final = Struct("<BQQQQ?")
 _append_response: Final = Struct("<BQQ?QQQ")
 _heartbeat: Final = Struct("<BQQQ?")
 _heartbeat_response: Final = Struct("<BQQI")
+_TAG: Final = varint(peer_pb2.Frame.PACKED_FIELD_NUMBER << 3 | 2)
+"""The first byte of the field `packed`. Wire type 2 means that a length follows."""
+
+
+def frame_around(packed: bytes) -> bytes:
+    """Return a serialized `Frame` that contains only this packed message."""
+    return b"".join((_TAG, varint(len(packed)), packed))
+
+
+def packed_in(frame: bytes) -> bytes | None:
+    """Return the packed message of a frame that contains nothing else; None if protobuf must parse the frame."""
+    size = len(frame)
+    if size > 2 and frame[:1] == _TAG:
+        start = 2 if size < 2 + 2**7 else 3 if size < 3 + 2**14 else 4  # A byte of the length holds seven bits.
+        return frame[start:] if frame[1:start] == varint(size - start) else None
+    return frame if b"\x00" < frame < b"\x08" else None
 
 
 def pack(message: Message) -> bytes | None:
-    """Return a packed frame with this message, or None if the message needs protobuf."""
+    """Return the message in its fixed layout, or None if it has none."""
     if isinstance(message, AppendRequest):
         return _pack_append(message)
     if isinstance(message, AppendResponse):
@@ -68,37 +89,33 @@ def _pack_append(message: AppendRequest) -> bytes | None:
     return head + commands
 
 
-def is_packed(frame: bytes) -> bool:
-    return b"\x00" < frame < b"\x08"
-
-
-def unpack(frame: bytes, sender: NodeId, receiver: NodeId) -> Message:
-    """Return the message in a packed frame, which is checked like one from `raftkv.wire.decode_message`.
+def unpack(packed: bytes, sender: NodeId, receiver: NodeId) -> Message:
+    """Decode a packed message, with the same checks as `raftkv.wire.decode_message`.
 
     Raises:
-        PeerError: the frame is malformed or of an unknown kind.
+        PeerError: it is malformed or of an unknown kind.
     """
     try:
-        return _unpack(frame, sender, receiver)
+        return _unpack(packed, sender, receiver)
     except (ValueError, struct.error) as error:
-        raise PeerError(f"malformed packed frame of kind {frame[0]} from member {sender:x}: {error}") from error
+        raise PeerError(f"malformed packed message of kind {packed[0]} from member {sender:x}: {error}") from error
 
 
-def _unpack(frame: bytes, sender: NodeId, receiver: NodeId) -> Message:
-    kind = frame[0]
+def _unpack(packed: bytes, sender: NodeId, receiver: NodeId) -> Message:
+    kind = packed[0]
     if kind == _APPEND_RESPONSE:
-        return AppendResponse(sender, receiver, *_fields(_append_response, frame, term_min=0))
+        return AppendResponse(sender, receiver, *_fields(_append_response, packed, term_min=0))
     if kind == _HEARTBEAT:
-        return HeartbeatRequest(sender, receiver, *_fields(_heartbeat, frame, term_min=1))
+        return HeartbeatRequest(sender, receiver, *_fields(_heartbeat, packed, term_min=1))
     if kind == _HEARTBEAT_RESPONSE:
-        return HeartbeatResponse(sender, receiver, *_fields(_heartbeat_response, frame, term_min=0))
+        return HeartbeatResponse(sender, receiver, *_fields(_heartbeat_response, packed, term_min=0))
     if kind == _EMPTY_APPEND:
-        request = AppendRequest(sender, receiver, *_fields(_append, frame, term_min=1))
+        request = AppendRequest(sender, receiver, *_fields(_append, packed, term_min=1))
     elif kind == _APPEND:
-        term, prev_index, prev_term, commit_index, is_notice = _fields(_append, frame[: _append.size], term_min=1)
+        term, prev_index, prev_term, commit_index, is_notice = _fields(_append, packed[: _append.size], term_min=1)
         if prev_index == COUNTER_MAX:
             raise ValueError("the entry's index is not in 1 .. 2**63-1")
-        entry = Entry(prev_index + 1, term, EntryKind.COMMANDS, frame[_append.size :])
+        entry = Entry(prev_index + 1, term, EntryKind.COMMANDS, packed[_append.size :])
         request = AppendRequest(sender, receiver, term, prev_index, prev_term, commit_index, is_notice, (entry,))
     else:
         raise ValueError("this kind is unknown to this version")
@@ -106,9 +123,9 @@ def _unpack(frame: bytes, sender: NodeId, receiver: NodeId) -> Message:
     return request
 
 
-def _fields(layout: Struct, frame: bytes, *, term_min: int) -> tuple[Any, ...]:
+def _fields(layout: Struct, packed: bytes, *, term_min: int) -> tuple[Any, ...]:
     """Return the fields of a message, of which the term is the first."""
-    fields = layout.unpack(frame)[1:]
+    fields = layout.unpack(packed)[1:]
     if fields[0] < term_min or max(fields) > COUNTER_MAX:
         raise ValueError(f"the term must be at least {term_min}, and each number at most 2**63-1: {fields}")
     return fields

@@ -29,9 +29,9 @@ from raftkv.transport.events import (
     TransportEvent,
 )
 from raftkv.transport.failure_detection import has_died
-from raftkv.transport.handshake import PACKED_FRAMES, Handshake, counts_as_removal, version_known
+from raftkv.transport.handshake import PACKED_FIELD, Handshake, counts_as_removal, version_known
 from raftkv.transport.link import PeerLink
-from raftkv.transport.packed import is_packed, unpack
+from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
 
 log = logging.getLogger("raftkv.transport")
@@ -222,7 +222,7 @@ class Streams:
     async def _run(self, link: PeerLink, stream: PeerStream, hello: peer_pb2.Hello) -> None:
         """Send and receive messages until the stream ends, and then report an event to the node."""
         reason = CLOSED
-        link.attach(stream, takes_packed=hello.protocol_highest >= PACKED_FRAMES)
+        link.attach(stream, takes_packed=hello.protocol_highest >= PACKED_FIELD)
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
         link.zone = hello.zone
@@ -272,8 +272,9 @@ class Streams:
             stream.close("no response to a ping")
 
     def _receive(self, link: PeerLink, stream: PeerStream, data: bytes) -> None:
+        packed = packed_in(data)
         try:
-            messages = [unpack(data, link.node, self._node_id)] if is_packed(data) else self._decode(link, stream, data)
+            messages = [unpack(packed, link.node, self._node_id)] if packed else self._decode(link, stream, data)
         except PeerError as error:
             log.warning("closing the stream with %s: %s", link.name, error)
             stream.close(str(error))
@@ -296,6 +297,8 @@ class Streams:
             if message.sender != link.node or message.receiver != self._node_id:
                 raise PeerError(f"a message from {message.sender:x} to {message.receiver:x} does not belong here")
             messages.append(message)
+        if packed := frame.packed:
+            messages.append(unpack(packed, link.node, self._node_id))
         return messages
 
     def _report_refusal(self, link: PeerLink, frame: peer_pb2.Frame) -> NoReturn:

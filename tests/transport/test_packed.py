@@ -1,4 +1,4 @@
-"""Packed frames contain the same messages as protobuf frames, and malformed ones are refused."""
+"""Packed messages travel in valid protobuf frames, and are checked like other messages."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.raft import Entry, EntryKind
 from raftkv.raft.messages import AppendRequest, AppendResponse, HeartbeatRequest, HeartbeatResponse, TimeoutNow
-from raftkv.transport.packed import is_packed, pack, unpack
+from raftkv.transport.packed import frame_around, pack, packed_in, unpack
 
 MAX = wire.COUNTER_MAX
 ENTRY = Entry(8, 3, EntryKind.COMMANDS, b"commands")
@@ -34,10 +34,18 @@ PACKED = [
 
 @pytest.mark.parametrize("message", PACKED)
 def test_a_message_is_equal_after_packing_and_unpacking(message):
-    frame = pack(message)
+    frame = frame_around(pack(message))
 
-    assert is_packed(frame)
-    assert unpack(frame, 1, 2) == message
+    assert unpack(packed_in(frame), 1, 2) == message
+
+
+@pytest.mark.parametrize("size", [1, 127, 128, 2**14 - 1, 2**14, 2**21 - 1])
+def test_a_frame_with_a_packed_message_is_the_same_as_from_protobuf(size):
+    packed = b"p" * size
+    frame = peer_pb2.Frame(packed=packed).SerializeToString()
+
+    assert frame_around(packed) == frame
+    assert packed_in(frame) == packed
 
 
 def test_the_layout_of_a_packed_append_request_does_not_change():
@@ -61,10 +69,24 @@ def test_a_message_that_has_no_fixed_layout_is_not_packed(message):
 
 
 @pytest.mark.parametrize(
-    "fields", [{}, {"hello": peer_pb2.Hello()}, {"messages": [wire.encode_message(APPEND)]}, {"removed": True}]
+    "fields",
+    [
+        {},
+        {"hello": peer_pb2.Hello()},
+        {"messages": [wire.encode_message(APPEND)]},
+        {"removed": True},
+        {"removed": True, "packed": pack(APPEND)},
+        {"packed": bytes(2**21)},
+    ],
 )
-def test_a_protobuf_frame_is_not_mistaken_for_a_packed_one(fields):
-    assert not is_packed(peer_pb2.Frame(**fields).SerializeToString())
+def test_a_frame_with_other_fields_or_a_huge_message_is_left_to_protobuf(fields):
+    assert packed_in(peer_pb2.Frame(**fields).SerializeToString()) is None
+
+
+def test_a_frame_that_is_cut_short_is_left_to_protobuf():
+    frame = frame_around(b"p" * 200)
+
+    assert {packed_in(frame[:size]) for size in range(len(frame))} == {None}
 
 
 @pytest.mark.parametrize(
@@ -82,8 +104,8 @@ def test_a_protobuf_frame_is_not_mistaken_for_a_packed_one(fields):
         pack(replace(APPEND, is_notice=True)),
     ],
 )
-def test_a_malformed_packed_frame_is_refused(frame):
-    with pytest.raises(PeerError, match="malformed packed frame"):
+def test_a_malformed_packed_message_is_refused(frame):
+    with pytest.raises(PeerError, match="malformed packed message"):
         unpack(frame, 1, 2)
 
 
@@ -96,7 +118,7 @@ def unpacked_or_none(frame):
 
 @settings(max_examples=500, deadline=None, database=None, derandomize=True)
 @given(st.sampled_from(PACKED), st.lists(st.tuples(st.integers(0, 50), st.sampled_from([0, 1, 2, 5, 127, 128, 255]))))
-def test_a_damaged_packed_frame_is_accepted_only_if_protobuf_accepts_its_message(message, changes):
+def test_a_damaged_packed_message_is_accepted_only_if_protobuf_accepts_its_message(message, changes):
     frame = bytearray(pack(message))
     for position, byte in changes:
         frame[position % len(frame)] = byte

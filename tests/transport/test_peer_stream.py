@@ -11,13 +11,14 @@ from typing import Any
 import grpc
 import pytest
 
+from raftkv import wire
 from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.raft import Entry, EntryKind
 from raftkv.raft.messages import AppendRequest
 from raftkv.transport import streams
 from raftkv.transport.dialing import STREAM_PATH, dial
-from raftkv.transport.packed import pack, unpack
+from raftkv.transport.packed import pack
 from raftkv.transport.peer_stream import NotConnected, PeerStream, StreamRefused
 from tests.support import eventually, free_port
 from tests.transport.test_transport import Peer, connected, heartbeat, peers, served
@@ -95,8 +96,8 @@ async def stream_to_a_member(tmp_path: Path, *, protocol: int) -> AsyncIterator[
         await two.transport.close()
 
 
-@pytest.mark.parametrize("protocol", [0, 1])
-async def test_a_peer_of_an_older_protocol_gets_no_packed_frames(tmp_path: Path, protocol: int) -> None:
+@pytest.mark.parametrize("protocol", [0, 1, 2])
+async def test_a_peer_of_an_older_protocol_gets_no_packed_messages(tmp_path: Path, protocol: int) -> None:
     async with stream_to_a_member(tmp_path, protocol=protocol) as (two, stream):
         two.transport.send([heartbeat(2, 1, 5)])
 
@@ -104,18 +105,38 @@ async def test_a_peer_of_an_older_protocol_gets_no_packed_frames(tmp_path: Path,
         assert message.heartbeat_request.commit_index == 5
 
 
-async def test_peers_of_protocol_2_exchange_packed_frames(tmp_path: Path) -> None:
+async def test_a_bare_packed_message_of_protocol_2_is_accepted(tmp_path: Path) -> None:
     async with stream_to_a_member(tmp_path, protocol=2) as (two, stream):
-        two.transport.send([heartbeat(2, 1, 5)])
         stream.send(pack(heartbeat(1, 2, 6)))
 
-        assert unpack(await stream.receive(), 2, 1) == heartbeat(2, 1, 5)
         await eventually(lambda: two.received == [heartbeat(1, 2, 6)])
 
 
-async def test_a_malformed_packed_frame_closes_the_stream(tmp_path: Path) -> None:
-    async with stream_to_a_member(tmp_path, protocol=2) as (two, stream):
-        stream.send(pack(heartbeat(1, 2, 6))[:-1])
+async def test_peers_of_protocol_3_exchange_packed_messages_in_protobuf_frames(tmp_path: Path) -> None:
+    async with stream_to_a_member(tmp_path, protocol=3) as (two, stream):
+        two.transport.send([heartbeat(2, 1, 5)])
+        stream.send(peer_pb2.Frame(packed=pack(heartbeat(1, 2, 6))).SerializeToString())
+
+        assert peer_pb2.Frame.FromString(await stream.receive()).packed == pack(heartbeat(2, 1, 5))
+        await eventually(lambda: two.received == [heartbeat(1, 2, 6)])
+
+
+async def test_optional_fields_of_a_later_release_are_ignored(tmp_path: Path) -> None:
+    unknown = b"\x78\x2a"  # Field 15 with the number 42.
+    packed = peer_pb2.Frame(packed=pack(heartbeat(1, 2, 6))).SerializeToString()
+    message = wire.encode_message(heartbeat(1, 2, 6))
+    message.heartbeat_request.MergeFromString(unknown)
+    async with stream_to_a_member(tmp_path, protocol=3) as (two, stream):
+        for frame in (unknown, packed + unknown, unknown + packed):
+            stream.send(frame)
+        stream.send(peer_pb2.Frame(messages=[message]).SerializeToString())
+
+        await eventually(lambda: two.received == 3 * [heartbeat(1, 2, 6)])
+
+
+async def test_a_malformed_packed_message_closes_the_stream(tmp_path: Path) -> None:
+    async with stream_to_a_member(tmp_path, protocol=3) as (two, stream):
+        stream.send(peer_pb2.Frame(packed=pack(heartbeat(1, 2, 6))[:-1]).SerializeToString())
 
         await eventually(stream.ended.done)
         assert not two.received
