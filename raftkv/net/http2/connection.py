@@ -50,6 +50,10 @@ GOODBYE: Final = b"goodbye!"
 """Payload of the PING frame that follows a GOAWAY frame. The reply to this PING frame shows that the peer has read the
 GOAWAY frame.
 """
+ALL_READ: Final = b"allread?"
+"""Payload of the PING frame that follows the last response. The socket must stay open until the reply: a closed socket
+answers data with a TCP reset, after which the peer's next write fails, and it drops the responses that it has not read.
+"""
 REPLIES_UNREAD_MAX: Final = 1_000
 """The connection is closed if more than this number of replies are waiting because the peer does not read them. Replies
 are sent to PING frames, SETTINGS frames and refused requests.
@@ -77,8 +81,7 @@ class Connection:
     Args:
         write: function that sends bytes to the peer. This function must not call methods of the connection.
         accept: function that creates a stream for each new request; None on the client's side.
-        on_done: function that is called when the peer has confirmed the GOAWAY frame of `say_goodbye`, and all requests
-            have ended.
+        on_done: called after `say_goodbye`, when all requests have ended and the peer has read all responses.
 
     Attributes:
         write_last: function that sends a complete response if no other request is open; by default `write`.
@@ -433,6 +436,8 @@ class Connection:
                     self._reply(frames.frame(frames.PING, frames.ACK, 0, payload))
                 elif payload == GOODBYE:
                     self._refuse()
+                elif payload == ALL_READ and self._is_refusing and not self.streams:
+                    self._on_done()
             case frames.SETTINGS:
                 self._settings(flags, payload)
             case frames.RST_STREAM:
@@ -597,9 +602,8 @@ class Connection:
         self._write_headers(stream, headers)
         return stream
 
-    def ping(self) -> None:
-        """Send a ping."""
-        self.write(frames.frame(frames.PING, 0, 0, b"anybody?"))
+    def ping(self, payload: bytes = b"anybody?") -> None:
+        self.write(frames.frame(frames.PING, 0, 0, payload))
 
     def answer(self, stream: Stream, envelope: Envelope, body: bytes) -> None:
         """Send a complete response, usually in one write."""
@@ -741,7 +745,7 @@ class Connection:
         self._is_refusing = True
         self.write(frames.goaway(max(0, self._last_stream), ErrorCode.NO_ERROR))
         if not self.streams:
-            self._on_done()
+            self.ping(ALL_READ)
 
     def lost(self) -> None:
         """Inform all streams that the connection has ended."""
@@ -769,4 +773,4 @@ class Connection:
             stream.unsent = None
             self._waiting.pop(stream, None)
         if self._is_refusing and not self.streams:
-            self._on_done()
+            self.ping(ALL_READ)

@@ -183,8 +183,11 @@ def test_a_graceful_http2_shutdown_loses_no_request() -> None:
     assert (refused.stream_id, refused.error_code) == (5, ErrorCode.REFUSED_STREAM)
 
     server.answer(1)
-    assert not server.is_done
     server.answer(3)
+    *responses, last_ping = peer.heard()
+    assert {frame.stream_id for frame in responses} == {1, 3}
+    assert not server.is_done
+    peer.say(PingFrame(0, last_ping.opaque_data, flags=["ACK"]))
     assert server.is_done
 
 
@@ -192,6 +195,7 @@ def test_a_graceful_http2_shutdown_of_an_idle_connection_ends() -> None:
     peer = Peer()
     peer.server.connection.say_goodbye()
     _, ping = peer.heard()
+    _, ping = peer.say(PingFrame(0, ping.opaque_data, flags=["ACK"]))
     assert not peer.server.is_done
 
     peer.say(PingFrame(0, ping.opaque_data, flags=["ACK"]))

@@ -1,4 +1,4 @@
-"""Counters over all connections of a listener."""
+"""Counters over all connections of a listener, and the end of its connections."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from raftkv.net.tls_config import TlsConfig
 from raftkv.pb.services import methods
 from raftkv.server.startup.certificates import open_tls
 from tests.certificate_files import Authority
-from tests.support import eventually, free_port
+from tests.support import PROGRAM_S, eventually, free_port
 
 BODY_BYTES = 40 << 20
 """Far more than the sockets' buffers hold."""
+UNKNOWN_FRAME = 0xFF
+"""A type of frame that servers ignore."""
 FIELDS = encode([(b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/"), (b":authority", b"x")])
 REQUESTS = {
     "HTTP/1.1": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -83,3 +85,42 @@ async def test_the_unsent_pieces_of_a_grpc_response_are_counted() -> None:
     writer.transport.abort()
     await eventually(lambda: listener.untaken_bytes == 0)
     await listener.close(0.0)
+
+
+async def next_frame(reader: asyncio.StreamReader, kind: int) -> bytes:
+    """Read up to the next frame of this type, and return its payload."""
+    while True:
+        head = await reader.readexactly(frames.HEAD_BYTES)
+        payload = await reader.readexactly(int.from_bytes(head[:3], "big"))
+        if head[3] == kind:
+            return payload
+
+
+async def test_a_client_that_still_sends_while_the_port_closes_gets_its_last_response() -> None:
+    """If the server closed first, its kernel would reset the connection, and the client's next write would fail."""
+    may_answer = asyncio.Event()
+
+    async def answer(exchange: Exchange) -> None:
+        await may_answer.wait()
+        await exchange.respond(200, (), b"last")
+
+    port = free_port()
+    listener = Listener([f"http://127.0.0.1:{port}"], flag="--test", answer=answer)
+    listener.bind()
+    await listener.open()
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(REQUESTS["HTTP/2"])
+    await next_frame(reader, frames.SETTINGS)
+    closing = asyncio.create_task(listener.close(PROGRAM_S))
+    writer.write(frames.frame(frames.PING, frames.ACK, 0, await next_frame(reader, frames.PING)))
+    await next_frame(reader, frames.GOAWAY)
+
+    may_answer.set()
+    writer.write(frames.frame(UNKNOWN_FRAME, 0, 0, bytes(1 << 14)) * (BODY_BYTES >> 14))
+    await writer.drain()
+
+    assert await next_frame(reader, frames.DATA) == b"last"
+    writer.write(frames.frame(frames.PING, frames.ACK, 0, await next_frame(reader, frames.PING)))
+    assert await reader.read() == b""
+    await closing
+    writer.close()
