@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 from raftkv import wire
 from raftkv.errors import PeerDataError, PeerDiverged, PeerError
 from raftkv.log_once import LogOnce
-from raftkv.net.listeners.http2_protocol import Http2Protocol
+from raftkv.net.listeners.served import Port
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import Message
 from raftkv.raft.types import NodeId
@@ -158,7 +158,7 @@ class Streams:
 
     # Accepting --------------------------------------------------------------------------------------------------------
 
-    def accept(self, port: Http2Protocol, number: int) -> PeerStream:
+    def accept(self, port: Port, number: int) -> PeerStream:
         """Accept a stream from a peer."""
         port.write_at_once()
         stream = PeerStream(port.carrier, number, is_dialed=True)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from raftkv.errors import STOPPED, DeadlineExceeded, Outcome, RequestError, Unavailable, Unimplemented
 from raftkv.net.grpc_messages import (
@@ -31,10 +31,7 @@ from raftkv.net.http2.hpack import Fields
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.request_stream import RequestStream
 from raftkv.net.listeners.rpc import Rpc, failed_to_answer
-from raftkv.net.listeners.served import Served
-
-if TYPE_CHECKING:
-    from raftkv.net.listeners.http2_protocol import Http2Protocol
+from raftkv.net.listeners.served import Port, Served
 
 T = TypeVar("T")
 
@@ -101,6 +98,21 @@ def _unknown(path: str, rpcs: Mapping[str, Rpc]) -> RequestError:
     return Unimplemented(f"unknown service {service}")
 
 
+class GrpcPort(Port, Protocol):
+    """The part of `Http2Protocol` that collects responses, and holds calls back while the client does not read."""
+
+    is_collecting: bool
+    unsent_pieces_bytes: int
+
+    def flush(self) -> None: ...
+
+    def begin(self, call: GrpcCall) -> None: ...
+
+    def leave(self, call: GrpcCall) -> None: ...
+
+    def unread(self, more: int) -> None: ...
+
+
 class GrpcCall(Served):
     """Implements `raftkv.net.listeners.call.Call` and `raftkv.net.listeners.rpc.PendingCall`."""
 
@@ -117,7 +129,9 @@ class GrpcCall(Served):
         "metadata",
     )
 
-    def __init__(self, port: Http2Protocol, number: int, headers: CallHeaders) -> None:
+    _port: GrpcPort
+
+    def __init__(self, port: GrpcPort, number: int, headers: CallHeaders) -> None:
         super().__init__(port.carrier, number)
         self._port = port
         self._headers = headers

@@ -6,16 +6,13 @@ import asyncio
 import logging
 from contextlib import suppress
 from email.utils import formatdate
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftkv.net.http2 import ErrorCode
 from raftkv.net.http2.fields import RequestHead
 from raftkv.net.http2.hpack import Fields, encode
 from raftkv.net.listeners.exchange import NO_BODY, Answer, Headers
-from raftkv.net.listeners.served import Served
-
-if TYPE_CHECKING:
-    from raftkv.net.listeners.http2_protocol import Http2Protocol
+from raftkv.net.listeners.served import Port, Served
 
 log = logging.getLogger("raftkv.http")
 
@@ -50,7 +47,7 @@ class Http2Exchange(Served):
         "query",
     )
 
-    def __init__(self, port: Http2Protocol, number: int, head: RequestHead) -> None:
+    def __init__(self, port: Port, number: int, head: RequestHead) -> None:
         super().__init__(port.carrier, number)
         self._port = port
         self.method = head.method.decode("latin-1")

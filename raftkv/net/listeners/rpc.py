@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -17,11 +17,8 @@ from raftkv.errors import Code, Outcome, RequestError
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.exchange import Identity
+from raftkv.net.listeners.served import Port, Served
 from raftkv.pb.services import Method
-
-if TYPE_CHECKING:
-    from raftkv.net.listeners.http2_protocol import Http2Protocol
-    from raftkv.net.listeners.served import Served
 
 Unary = Callable[[bytes, Call], Awaitable[Response]]
 """Handler of a unary method, which gets a serialized request and returns a serialized response. All handlers report
@@ -77,7 +74,7 @@ class PendingCall(Protocol):
         """Send written data immediately instead of in the event loop's next iteration."""
 
 
-Raw = Callable[["Http2Protocol", int], "Served"]
+Raw = Callable[[Port, int], Served]
 """Function that creates the HTTP/2 stream for a call. The second argument is the identifier of the HTTP/2 stream."""
 BatchHandler = Callable[[bytes, PendingCall], bool]
 """Handler that collects requests of several calls, executes them together, and then sends a response to each call.

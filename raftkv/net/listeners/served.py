@@ -1,15 +1,26 @@
-"""The base class of HTTP/2 streams that a port serves."""
+"""The base class of the HTTP/2 streams that a port serves, and their view of the connection."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
-from raftkv.net.http2 import Stream
+from raftkv.net.http2 import Connection, Stream
 from raftkv.net.listeners.exchange import Identity
 
-if TYPE_CHECKING:
-    from raftkv.net.listeners.http2_protocol import Http2Protocol
+
+class Port(Protocol):
+    """The part of `Http2Protocol` that every stream can use."""
+
+    loop: asyncio.AbstractEventLoop
+    carrier: Connection
+    name: str
+    identity: Identity | None
+
+    @property
+    def socket(self) -> Any: ...
+
+    def write_at_once(self) -> None: ...
 
 
 class Served(Stream):
@@ -21,7 +32,7 @@ class Served(Stream):
 
     __slots__ = ("_port", "task")
 
-    _port: Http2Protocol
+    _port: Port
     task: asyncio.Task[None] | None
 
     @property
