@@ -8,46 +8,36 @@ __version__: str
 """See `raftkv.build_version`. The version is computed on first use, because few commands need it."""
 
 ETCD_API_VERSION: Final = "3.7.1"
-"""The etcd version that a node reports. Clients choose their features by the reported etcd version, and kubeadm refuses
-versions below 3.5.24.
-"""
+"""The etcd version that a node reports. Clients choose features by it, and kubeadm refuses versions below 3.5.24."""
 
 LONG_KEYS: Final = 2
 """From this cluster version on, keys can be longer than LMDB's limit."""
 USERS: Final = 3
 """From this cluster version on, users, roles and permissions can be created."""
 EQUAL_WORK: Final = 4
-"""From this cluster version on, deleted keys also count towards the maximum number of keys that one log entry may
-process. Compacted keys do not count towards this maximum, because some members might have removed them from disk
-already.
+"""From this cluster version on, deleted keys also count towards the number of keys that one log entry may process.
+Compacted keys do not, because some members might have removed them already.
 """
 ETCD_3_7: Final = 5
 """From this cluster version on, the cluster reports etcd 3.7 as the version that all members support."""
 SELF_REPAIR: Final = 6
-"""From this cluster version on, a cluster supports stored settings, several learners, spares that replace voters, and a
-tie-breaker.
-"""
+"""From this cluster version on, there are stored settings, several learners, spares, and a tie-breaker."""
 ONE_HISTORY: Final = 7
 """From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
 CLUSTER_VERSION: Final = 7
-"""The highest *cluster version* that this version of raftkv supports. The cluster version is a number in the replicated
-log. The cluster version only rises, and only when every member supports the next one (`server/background/versions.py`).
-The meaning of log entries, records and fields depends only on the cluster version, and never on the version of raftkv
-that a member runs. All members therefore interpret the log in the same way.
+"""The highest *cluster version* that this raftkv supports. That is a number in the replicated log, which only rises,
+and only when every member supports the next one (`server/background/versions.py`). The meaning of entries, records and
+fields depends on it alone, never on a member's release, so all members interpret the log in the same way.
 """
 
 
 def learners_max(cluster_version: int) -> int:
-    """Return the maximum number of learners in a cluster. The maximum is low, because the leader replicates the log to
-    every learner.
-    """
+    """Return the maximum number of learners. It is low, because the leader replicates the log to each of them."""
     return 8 if cluster_version >= SELF_REPAIR else 1
 
 
 def etcd_cluster_version(cluster_version: int) -> str:
-    """Return the etcd version that all members of a cluster support, such as `3.7`. Below the cluster version
-    `ETCD_3_7`, the result is `3.4`, which older releases of raftkv report.
-    """
+    """Return the etcd version that all members support. Older releases of raftkv report `3.4`."""
     return "3.7" if cluster_version >= ETCD_3_7 else "3.4"
 
 

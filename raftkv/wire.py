@@ -6,11 +6,9 @@
     raft.types.SnapshotMeta, Membership                     likewise
     errors.RequestError    ◄─ encode_error / decode_error ─────►  pb.store_pb2.Failure    (responses, also stored ones)
 
-Input may come from a peer of another version, from a stranger, or from a damaged disk. This module checks every value
-that it decodes. The results therefore satisfy the invariants of `raftkv.raft.types` and `raftkv.raft.messages`, and a
-malformed message cannot cause an assertion error in the core. The Raft core, and not this module, checks whether the
-values of a well-formed message are plausible. For example, only the core can detect a match index beyond the end of the
-log.
+Input may come from a peer of another version, from a stranger, or from a damaged disk, so every decoded value is checked.
+The results satisfy the invariants of `raftkv.raft.types` and `raftkv.raft.messages`, and cannot fail an assertion in the
+core. Only the core checks whether values are plausible, such as a match index beyond the end of the log.
 
 `decode_message` raises `PeerError`. Functions that decode data that this node itself has written raise `ValueError`.
 """
@@ -42,19 +40,15 @@ def encode_snapshot_meta(meta: SnapshotMeta) -> bytes:
 
 
 def decode_snapshot_meta(data: bytes) -> SnapshotMeta:
-    """Decode snapshot metadata.
-
-    Raises:
-        ValueError: the data is malformed.
-    """
+    """Raises ValueError if the data is malformed."""
     return _snapshot_meta_from_pb(_parse(peer_pb2.SnapshotMeta, data))
 
 
 def encode_entry_parts(entry: Entry) -> tuple[bytes, bytes]:
-    """Encode a log entry in two parts, which together are one protobuf message. The second part of the encoded entry is
-    `entry.data` itself, so that the payload is copied only once.
+    """Encode a log entry in two parts, which together are one protobuf message.
 
-    The fields of a protobuf message can come in any order, so the payload can be the last field.
+    The second part is `entry.data` itself, so that the payload is copied only once. Protobuf allows any order of
+    fields.
     """
     head = _ENTRY_LAYOUT % (rare_varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(entry.data)))
     if entry.membership is not None:
@@ -81,11 +75,7 @@ _ENTRY_LAYOUT: Final = _layout(peer_pb2.Entry, "index", "term", "kind", "data")
 
 
 def decode_entry(data: bytes) -> Entry:
-    """Decode an entry.
-
-    Raises:
-        ValueError: the data is malformed, or the entry's kind is unknown.
-    """
+    """Raises ValueError if the data is malformed, or the entry's kind is unknown."""
     return _entry_from_pb(_parse(peer_pb2.Entry, data))
 
 
@@ -95,9 +85,7 @@ def encode_error(error: RequestError) -> store_pb2.Failure:
 
 
 def decode_error(failure: store_pb2.Failure) -> RequestError:
-    """Decode an error. If this version of raftkv does not know the outcome in the error, the result has the outcome
-    UNKNOWN.
-    """
+    """Decode an error. An outcome that this version does not define becomes UNKNOWN."""
     outcome = Outcome.NOT_APPLIED if failure.outcome == store_pb2.Failure.NOT_APPLIED else Outcome.UNKNOWN
     return request_error(failure.code, failure.message, outcome=outcome)
 
@@ -197,9 +185,7 @@ class FrameEncoder:
         self._encoded = b""
 
     def encode(self, message: m.Message) -> bytes:
-        """Encode a frame that contains one message. Several encoded frames can be joined into one frame, because a frame
-        has no other fields than messages.
-        """
+        """Encode a frame with one message. Such frames can be joined into one, because they have no other fields."""
         content = _KINDS_BY_CLASS[type(message)].content(message)
         if content != self._content:
             self._content, self._encoded = content, _encode_content(*content)
@@ -234,8 +220,7 @@ def decode_message(pb: peer_pb2.Message) -> m.Message:
     """Convert a message from a peer.
 
     Raises:
-        PeerError: the message is malformed or of an unknown kind. After this error, the caller must close the stream to
-            the peer.
+        PeerError: the message is malformed or of an unknown kind. The caller must then close the stream.
     """
     try:
         return _message_from_pb(pb)

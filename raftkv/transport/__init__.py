@@ -18,24 +18,21 @@
 - `peer_calls.py`: makes and serves single requests between members, each on a connection of its own.
 - `discovery.py`: exchanges member tables, and forwards membership changes to the leader.
 
-A `Frame` is one message of a gRPC stream. A frame contains the Raft messages that were queued while the previous frame
-was being written. Each queue has a maximum size. Messages that do not fit into a queue are dropped, because Raft
-tolerates lost messages. If the connection to a peer breaks, the transport posts the event `PeerLost`, and the node
-sends its requests again.
+A `Frame` is one message of a gRPC stream, with the Raft messages that were queued while the previous frame was being
+written. Messages that do not fit into a queue are dropped, which Raft tolerates. If a connection breaks, the transport
+posts the event `PeerLost`, and the node sends its requests again.
 
 A `Hello` identifies the sender's cluster, member ID, data and protocol version. A node whose `Hello` does not match
 what the receiver expects is refused, and is told the reason. A node that has lost its data, or was restored from an
 older copy of its data, must not vote, so its peers refuse it. Members also exchange a `Claim` that describes their
 logs: in the handshake, when a term begins, and once a second. Members with different histories are not connected.
 
-Anyone can connect to the peer port. An invalid message closes the connection on which it arrived, but never stops the
-node. When an unverified caller sends a member table, the node usually does not use this table, but requests the member
-tables of its known members.
+Anyone can connect to the peer port. An invalid message closes its connection, but never stops the node. A member table
+from an unverified caller usually only makes the node ask its known members for theirs.
 
-Not implemented: protection against impersonation without TLS. Without TLS, a caller that knows a member's ID and data
-ID can impersonate this member. Without TLS, a node that cannot reach most of its known members also connects to
-addresses that it has received from an unverified caller. The node also sends its own data ID to these unverified
-addresses. Without TLS, a caller can stop the only voter of a cluster by posing as a member of a larger history.
+Not implemented: protection against impersonation without TLS. There, a caller that knows a member's ID and data ID can
+impersonate it, and any caller can stop the only voter of a cluster by posing as a member of a larger history. A node
+that cannot reach most of its known members also connects to unverified addresses, and sends its data ID to them.
 """
 
 from __future__ import annotations

@@ -34,16 +34,12 @@ ClientContext = Callable[[], ssl.SSLContext]
 async def dial(
     address: str, path: str = STREAM_PATH, *, timeout_s: float | None = None, tls: ClientContext | None = None
 ) -> PeerStream:
-    """Call a method of the peer at `host:port` or `https://host:port`. When the stream ends, the connection is closed.
+    """Call a method of the peer at `host:port` or `https://host:port`. The connection is closed with the stream.
 
-    Args:
-        address: the peer's address.
-        path: path of the gRPC method.
-        timeout_s: timeout that is sent to the peer with the call.
-        tls: returns the TLS context; None if this node has no certificate.
+    `timeout_s` is sent to the peer with the call. `tls` is None if this node has no certificate.
 
     Raises:
-        NotConnected: the connection failed, for the reason in the exception's message.
+        NotConnected: the connection failed.
     """
     context = None
     if is_tls(address):

@@ -5,15 +5,13 @@
     a node that has started ─────── Meet ───────────► the members that connect to it: connect now
     a node that got a request ───── ChangeMembers ──► the leader
 
-A node that was down may know none of the current members or only their old addresses, and refuses connections from
-members that it does not know. A node that was down therefore uses a newer member table from another node until its own
-log has caught up with that table. A node that was removed from the cluster while it was down also learns this from a
-newer member table.
+A node that was down may know none of the current members, or only their old addresses, and would refuse their
+connections. It therefore uses a newer member table from another node until its own log has caught up. Such a table also
+shows whether the node was removed in the meantime.
 
-Anyone who can connect to the peer port can call the methods of this module. If an unverified caller sends a newer
-member table, the node usually ignores it, and asks all members that it knows for their tables. The node uses an
-unverified table only while a member that it knows is not connected to it. A node accepts the news of its own
-removal only from a member that it knows and has asked.
+Anyone who can connect to the peer port can call these methods. If an unverified caller sends a newer table, the node
+asks its known members for theirs, and uses the unverified one only while one of them is not connected. It accepts the
+news of its own removal only from a known member that it has asked.
 """
 
 from __future__ import annotations
@@ -46,9 +44,7 @@ CALL_AGAIN_S = 0.05
 LEAD_WAIT_S = 5.0
 """Timeout for a membership change if the caller sent no deadline."""
 ROSTER_MEMBERS_MAX = 100
-"""Maximum number of members in a member table from another node. A larger table is ignored, because this node would try
-to connect to every member in it.
-"""
+"""A larger table from another node is ignored, because this node would try to connect to every member in it."""
 
 Lead = Callable[[store_pb2.MemberChange, float], Awaitable[store_pb2.MemberTable]]
 
@@ -70,13 +66,9 @@ async def ask_for_roster(address: str, ours: peer_pb2.Roster, *, tls: ClientCont
 async def without_data(
     urls: Sequence[str], tls: Tls | None, on_call: Callable[[peer_pb2.Roster], object]
 ) -> AsyncIterator[None]:
-    """Context manager for a node that has no data yet. Inside the `with` block, the node answers the requests of other
-    nodes with an empty member table.
+    """Answer other nodes with an empty member table during the `with` block, because this node has no data yet.
 
-    Args:
-        urls: peer URLs on which to listen.
-        tls: certificates of the peer port.
-        on_call: called with the member table of each node that calls.
+    Listens on the peer URLs `urls`, and calls `on_call` with the member table of each caller.
 
     Raises:
         ListenError: cannot listen on a URL.
@@ -127,19 +119,17 @@ async def forward_change(
 
 
 class Discovery:
-    """Asks other nodes for newer member tables. If another node's member table is newer than this node's own table,
-    this node uses the newer table until it has applied the same membership changes itself. Not thread-safe: call its
-    methods only on the event loop.
+    """Asks other nodes for newer member tables, and uses one until this node has applied the same changes itself.
+
+    Call its methods only on the event loop.
 
     Args:
-        own: returns this node's own member table, at its applied index.
-        links: returns the links to all peers.
+        own: returns this node's member table, at its applied index.
         on_removed: called with the name of a known member whose table says that this node was removed.
         on_newer: called when the result of `newer_members` or `unverified_members` might have changed.
         on_call: called when another node of this cluster has sent its member table.
-        histories: compares histories. The table of a member with another history is not used.
+        histories: the table of a member with another history is not used.
         lead: carries out a membership change if this node is the leader.
-        tls: returns the TLS context for a connection to a peer.
     """
 
     def __init__(
@@ -222,9 +212,7 @@ class Discovery:
             await asyncio.sleep(CALL_AGAIN_S)
 
     def _lacks_members(self) -> bool:
-        """Return whether a known member is not connected to this node. The missing member might be the leader, so that a
-        connection to a majority of the members would not be enough.
-        """
+        """Whether any known member is not connected. A majority is not enough: the leader might be missing."""
         return any(not (link.is_unverified or link.is_connected) for link in self._links())
 
     async def ask(self, link: PeerLink) -> None:
@@ -253,12 +241,10 @@ class Discovery:
         )
 
     def _accept(self, roster: peer_pb2.Roster, link: PeerLink) -> None:
-        """Use the member table of a known member if it is newer than this node's table.
+        """Use the member table of a known member if it is newer than this node's.
 
-        If the received table says that this node was removed, the node accepts this even from an older table, because
-        member IDs are never reused. After `--force-new-cluster`, the remaining member might have applied fewer log
-        entries than the removed members. The remaining member's table is then correct, although it has a lower index
-        than the tables of the removed members.
+        A removal counts even in an older table, because member IDs are never reused. After `--force-new-cluster`, the
+        remaining member's table is correct, although its index can be lower than those of the removed members.
         """
         if roster.cluster_id != self._own().cluster_id:
             return

@@ -1,14 +1,12 @@
 """Detects that a peer's process has ended, and does not merely fail to respond.
 
-If no process listens on a port, the kernel of the host refuses connections to it. If a peer's stream broke and a new
-connection is refused, its process has ended. If a peer accepts connections but does not answer, its process might hang,
-or the network might be partitioned. Only the election timeout detects a process that hangs or a partitioned network. On
-loopback, the stream breaks 6 ms after SIGKILL, and a new connection is refused 0.3 ms later.
+The kernel refuses connections to a port on which no process listens. If a peer's stream broke and a new connection is
+refused, its process has ended. On loopback, the stream breaks 6 ms after SIGKILL, and the refusal follows 0.3 ms later.
+Only the election timeout detects a hanging process or a partitioned network.
 
-A refused connection alone does not prove that the process has ended: a firewall might refuse the connection, or a
-client URL might work only on the peer's own host. A peer therefore counts as alive if it accepts a connection at one of
-its peer URLs and keeps it open. A dying process might accept a connection for a moment and then close it. A proxy in
-front of a dead peer's port might also accept a connection and then close it.
+A refusal alone is no proof: it might come from a firewall, or a client URL might work only on the peer's own host. A
+peer therefore counts as alive if one of its peer URLs accepts a connection and keeps it open. A dying process, or a
+proxy in front of a dead one, might accept a connection and then close it.
 
 Mistaking a live peer for a dead one costs one election, and never affects safety.
 """
@@ -43,9 +41,7 @@ async def has_died(peer: Callable[[], tuple[Collection[str], Sequence[str]]], is
 
 
 async def is_refused(addresses: Collection[str], clients: Sequence[str]) -> bool:
-    """Return True if a port of the peer refuses connections, unless one of the ports at `addresses` accepts a connection
-    and keeps it open.
-    """
+    """Whether a port of the peer refuses connections, and none of `addresses` keeps a connection open."""
     refusals = await asyncio.gather(*map(_refuses, (*addresses, *clients)))
     return any(refusals) and not any(await asyncio.gather(*map(_accepts, addresses)))
 
@@ -64,10 +60,7 @@ async def _refuses(address: str) -> bool:
 
 
 async def _accepts(address: str) -> bool:
-    """Return whether the server at `address` accepts a connection and keeps it open. Data from the server also proves
-    that the connection stays open: gRPC's library, for example, sends data right after a server has accepted a
-    connection.
-    """
+    """Whether the server accepts a connection and keeps it open. Data also counts: gRPC's library sends some at once."""
     try:
         async with asyncio.timeout(DIAL_WAIT_S):
             reader, writer = await asyncio.open_connection(*_split(address))

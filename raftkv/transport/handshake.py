@@ -1,6 +1,4 @@
-"""The handshake between two members: it checks cluster, member ID, data and version, and refuses nodes that do not
-match.
-"""
+"""The handshake between two members, which checks their cluster, member ID, data and version."""
 
 from __future__ import annotations
 
@@ -26,9 +24,7 @@ class PeerIdentities(Protocol):
     """Stores which data each peer has, to detect that a peer has lost or replaced its data."""
 
     def record_identity(self, hello: peer_pb2.Hello) -> None:
-        """Compare the data ID in a peer's `Hello` with the recorded one, then record the new ID. Raises PeerDataError
-        if the peer's data was lost or replaced.
-        """
+        """Record the data ID in a peer's `Hello`. Raises PeerDataError if the peer's data was lost or replaced."""
 
     def forget(self, members: Collection[NodeId]) -> None:
         """Delete the recorded data IDs of members that were removed, or were never confirmed as members."""

@@ -24,9 +24,7 @@ _BULK = (AppendRequest, ProposeRequest)
 """Messages that contain log entries or proposals."""
 QUEUE_MESSAGES_MAX = 4096
 FRAME_BYTES_MAX = 1024 * 1024
-"""When the entries in a frame reach this size, no more entries are added. An urgent message, such as a heartbeat, waits
-for at most one frame of this size.
-"""
+"""No more entries are added to a frame of this size. An urgent message waits for at most one such frame."""
 
 _encode = FrameEncoder().encode
 """Shared by all links, because followers usually receive the same messages."""
@@ -36,8 +34,7 @@ _encode = FrameEncoder().encode
 class PeerAddress:
     """A member's name, the addresses of its peer URLs in `dials`, and the addresses of its client URLs.
 
-    An unverified node might say that the member has moved to another address. `elsewhere` is that address. Usually
-    `elsewhere` is empty.
+    `elsewhere` is the address to which the member has moved according to an unverified node; usually empty.
     """
 
     name: str
@@ -48,9 +45,7 @@ class PeerAddress:
 
 @dataclass(frozen=True, slots=True)
 class PeerTraffic:
-    """Number of bytes exchanged with a peer, and of messages to this peer that were dropped, since this node
-    started.
-    """
+    """Bytes exchanged with a peer, and dropped messages to it, since this node started."""
 
     sent_bytes: int
     received_bytes: int
@@ -131,9 +126,7 @@ class PeerLink:
             self.address = peer.dials[0]
 
     def try_other_address(self, *, is_verified: bool = False) -> None:
-        """If another address of the peer is known, use it for the next connection, because the current address has
-        failed. If `is_verified` is set, use only addresses from this node's own member table.
-        """
+        """Use the peer's next address after a failure; with `is_verified`, only from this node's own member table."""
         peer = self.peer
         places = peer.dials if is_verified or not peer.elsewhere else (*peer.dials, peer.elsewhere)
         position = places.index(self.address) if self.address in places else -1
@@ -145,12 +138,9 @@ class PeerLink:
         self.flush()
 
     def attach(self, stream: PeerStream, *, takes_packed: bool = False) -> None:
-        """Use a new stream to the peer, and close the older stream if there is one. If the peer has opened a new
-        stream, its older stream must be broken, and can be closed.
+        """Use a new stream, and close the older one, which must be broken if the peer has opened another.
 
-        Args:
-            stream: the new stream.
-            takes_packed: whether the peer reads the field `Frame.packed`.
+        `takes_packed` says whether the peer reads the field `Frame.packed`.
         """
         older, self._stream = self._stream, stream
         self._takes_packed = takes_packed
@@ -172,9 +162,7 @@ class PeerLink:
         return True
 
     def flush(self) -> None:
-        """Send queued messages until the stream's buffer is full. If messages remain, the stream calls this method
-        again as soon as it can send more.
-        """
+        """Send queued messages until the stream's buffer is full. The stream calls this again when it has room."""
         stream = self._stream
         if stream is None or self._has_disconnected:
             return
@@ -200,9 +188,7 @@ class PeerLink:
         self._bulk.clear()
 
     def _next_frame(self) -> bytes:
-        """Return the next frame to send. A frame contains all urgent messages, and as many of the other messages as
-        fit.
-        """
+        """Return a frame with all urgent messages, and as many others as fit."""
         if self._takes_packed and len(self._urgent) + len(self._bulk) == 1:
             queue = self._urgent or self._bulk
             if (packed := pack(queue[0])) is not None:

@@ -1,8 +1,6 @@
-"""Single requests between members, each on a connection of its own instead of the members' long-lived stream.
+"""Single requests between members, each on a connection of its own instead of their long-lived stream.
 
-The calling member uses `call_peer` and `call_method`. The member that receives the call wraps its handlers into `Rpc`
-objects. On its peer port, a member also serves some methods of the client API to other members. Members therefore need
-no access to each other's client ports.
+The peer port also serves some methods of the client API, so members need no access to each other's client ports.
 """
 
 from __future__ import annotations
@@ -27,8 +25,7 @@ HASH_S: Final = 60.0
 """Timeout for HashKV if the caller sent no deadline."""
 
 LocalMethod = Callable[[str, Message, float], Awaitable[Any]]
-"""Function that calls a client API method on this node, given the method's path, the request, and a timeout in seconds.
-"""
+"""Calls a client API method on this node, given its path, the request, and a timeout in seconds."""
 HashKV = Callable[[rpc_pb2.HashKVRequest, float], Awaitable[rpc_pb2.HashKVResponse]]
 
 
@@ -104,9 +101,7 @@ def hash_rpc(hash_kv: HashKV) -> Rpc:
 
 
 def shared_rpc(path: str, local: LocalMethod) -> Rpc:
-    """Return an `Rpc` with which other members can call a method of this node's client API. For example, `doctor` needs
-    such an `Rpc` to collect the status of all members.
-    """
+    """Return an `Rpc` with which other members call a method of this node's client API, for example for `doctor`."""
 
     async def serve(request: Message, call: Call) -> Any:
         return await local(path, request, remaining_s(call, SHARED_CALL_S))

@@ -1,7 +1,6 @@
-"""One end of a gRPC stream between two members, without a thread of its own.
+"""Either end of a gRPC stream between two members, without a thread of its own.
 
-Both ends of a stream use this class. During the handshake, messages are read one by one with `receive`. After a call of
-`start_receiving`, each message is passed to a callback as soon as it arrives.
+During the handshake, messages are read with `receive`. After `start_receiving`, they go to a callback as they arrive.
 """
 
 from __future__ import annotations
@@ -19,9 +18,7 @@ from raftkv.net.http2.hpack import Fields
 from raftkv.net.listeners.served import Served
 
 MESSAGE_BYTES_MAX: Final = REQUEST_BYTES_MAX + (8 << 20)
-"""Maximum size of a message from an identified peer. A frame has at most a megabyte of log entries, plus the entry that
-exceeded this megabyte. This entry can contain the largest allowed request.
-"""
+"""Maximum size of a message from an identified peer: a megabyte of entries, plus one with the largest request."""
 HELLO_BYTES_MAX: Final = 64 << 10
 """Maximum size of a message from a caller that is not identified yet. A `Hello` has only a few hundred bytes."""
 CLOSED: Final = "the connection was closed"
@@ -132,9 +129,7 @@ class PeerStream(Served):
         return self._received.popleft()
 
     def start_receiving(self, on_message: Callable[[bytes], None], on_room: Callable[[], None]) -> None:
-        """Call `on_message` with each message from now on, and `on_room` when more can be sent. Before this call, the
-        handshake must have identified the peer.
-        """
+        """After the handshake: call `on_message` with each message, and `on_room` when more can be sent."""
         self._messages.size_max = MESSAGE_BYTES_MAX
         self._on_room = on_room
         self._on_message = on_message

@@ -31,15 +31,12 @@ CHUNK_BYTES = 512 * 1024
 """A snapshot is sent in chunks of this size, in bytes."""
 INCOMING_PREFIX = "incoming-"
 CHUNK_TIMEOUT_S = 30.0
-"""Timeout, in seconds, for sending one chunk of a snapshot. If the receiver does not read the chunk within this time,
-the sender concludes that the receiver's disk hangs. The receiver's host still accepts data while its disk hangs, so
-only this timeout detects the problem.
+"""A receiver that does not read a chunk in this time has a hanging disk. TCP cannot detect that, because the receiver's
+host still accepts data.
 """
 RESULT_TIMEOUT_S = 60.0
 STORED_BYTES_PER_S = 10_000_000
-"""Speed of the slowest supported disk. The sender's timeout for the result of a transfer depends on the speed of this
-disk, because the receiver writes the file to disk and reads it again after the last chunk.
-"""
+"""Speed of the slowest supported disk. After the last chunk, the receiver syncs the file and reads it again."""
 
 
 async def send_snapshot(
@@ -52,17 +49,9 @@ async def send_snapshot(
     result_timeout_s: float = RESULT_TIMEOUT_S,
     tls: ClientContext | None = None,
 ) -> int:
-    """Send the snapshot file at `path` to another member. Returns the index up to which both members have the same log
-    entries after the transfer of the snapshot.
+    """Send the snapshot file at `path` to a member. Returns the index up to which both logs then match.
 
-    Args:
-        address: the peer's address.
-        hello: identifies the sender and the receiver.
-        message: describes the snapshot.
-        path: the file.
-        chunk_timeout_s: maximum time for one chunk.
-        result_timeout_s: maximum time for the result after the last chunk, plus a second per `STORED_BYTES_PER_S`.
-        tls: TLS context for https:// URLs.
+    After the last chunk, the result may take `result_timeout_s`, plus a second per `STORED_BYTES_PER_S` bytes.
 
     Raises:
         PeerError: the peer refused the snapshot or is too slow, or the stream broke.

@@ -41,13 +41,11 @@ DIALS_APART_S: Final = 0.05
 REDIAL_S: Final = 0.05
 REDIAL_MAX_S: Final = 0.5
 REFUSED_REDIAL_S: Final = 1.0
-"""Delay before this node connects again to a peer that has refused it: the delay is long, because the reason rarely
-changes soon.
-"""
+"""Delay after a peer has refused this node. It is long, because the reason rarely changes soon."""
 HELLO_WAIT_S: Final = 2.0
 KEEPALIVE_S: Final = 2.0
-"""If a peer has sent nothing for this time, this node pings it. If nothing arrives within the same time after the ping,
-the connection is closed. TCP alone would notice a dead connection only after minutes.
+"""A peer that is silent for this time gets a ping, and after the same time again its connection is closed. TCP alone
+would notice a dead connection only after minutes.
 """
 
 
@@ -55,15 +53,12 @@ class Streams:
     """Opens and accepts the streams between this node and its peers.
 
     Args:
-        node_id: this node's ID.
         links: the link to each peer, by member ID. Peers can be added and removed at any time.
         removed: returns the IDs of the members that were removed from the cluster.
-        handshake: checks the identity of peers.
         log_once: limits log lines about refused peers.
         report: called with every event.
         on_dead: called when the process of a peer has ended.
         start: starts a background task.
-        tls: returns the TLS context for a connection to a peer.
     """
 
     def __init__(
@@ -91,9 +86,7 @@ class Streams:
         self._start = start
         self._tls = tls
         self._redial_signal: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """When another member calls this node, this future is resolved, so that the node immediately tries to connect
-        to members again.
-        """
+        """Resolved by `redial_now`."""
 
     # Connecting -------------------------------------------------------------------------------------------------------
 
@@ -123,9 +116,7 @@ class Streams:
             await asyncio.wait([redial], timeout=max(0.0, wait_s - DIALS_APART_S))
 
     def redial_now(self) -> None:
-        """Immediately retry the connections to all unreachable peers. This node calls `redial_now` when another member
-        has sent a request, because the other member might have just started.
-        """
+        """Retry all unreachable peers at once, because a member has sent a request and might have just started."""
         redial, self._redial_signal = self._redial_signal, asyncio.get_running_loop().create_future()
         redial.set_result(None)
 
@@ -258,9 +249,7 @@ class Streams:
         return True
 
     async def _watch(self, link: PeerLink, stream: PeerStream) -> None:
-        """Wait for `KEEPALIVE_S`, then ping the peer if it has sent nothing, and close the stream if the peer does not
-        respond.
-        """
+        """Ping the peer if it is silent for `KEEPALIVE_S`, and close the stream if it does not respond."""
         signs = stream.carrier.signs_of_life
         await asyncio.wait([stream.ended], timeout=KEEPALIVE_S)
         if stream.ended.done() or stream.carrier.signs_of_life != signs:

@@ -30,9 +30,7 @@ class ThreadFile:
         return await asyncio.to_thread(self._use, work)
 
     async def close(self, *, delete: bool = False) -> None:
-        """Close the file, and delete it if `delete` is set. The worker thread closes the file even if the calling task
-        is cancelled or the event loop is closed.
-        """
+        """Close the file, and optionally delete it, even if the calling task is cancelled or the loop is closed."""
         # `asyncio.to_thread` is not used here, because `shield` would wrap it in a task that might be cancelled before
         # it begins.
         await asyncio.shield(asyncio.get_running_loop().run_in_executor(None, self._close, delete))

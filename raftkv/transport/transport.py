@@ -1,6 +1,4 @@
-"""All connections of one node: the node connects to peers with a larger ID, and accepts connections from peers with a
-smaller ID.
-"""
+"""All connections of one node. It connects to peers with a larger ID, and accepts those with a smaller one."""
 
 from __future__ import annotations
 
@@ -49,20 +47,15 @@ class PeerTransport:
     """Sends messages and snapshots to other members. Not thread-safe: call its methods only on the event loop.
 
     Args:
-        node_id: this node's ID.
-        cluster_id: ID of the cluster.
         snapshot_dir: directory for received snapshots.
         dial_overrides: other addresses to connect to, by a member's name or the `host:port` of its peer URL.
         report: called with every event (`events.py`).
         own_hello: the `Hello` fields that describe this node's data.
-        identities: stores the peers' data IDs.
-        histories: compares this member's history with those of its peers.
         roster: returns this node's own member table, at its applied index.
         lead: carries out a membership change if this node is the leader.
         rpcs: further gRPC methods that peers can call.
-        cluster_version: returns the current cluster version. Peers that do not support this version are refused.
-        verify_snapshot: checks a received snapshot file, on another thread. Raises CorruptionError if the file is
-            damaged.
+        cluster_version: returns the current cluster version. Peers that do not support it are refused.
+        verify_snapshot: checks a received file on another thread, and raises CorruptionError if it is damaged.
         tls: settings for https:// URLs.
     """
 
@@ -132,11 +125,7 @@ class PeerTransport:
         self._listener: Listener | None = None
 
     async def listen(self, urls: Sequence[str]) -> None:
-        """Listen on the peer URLs, and accept connections from peers.
-
-        Raises:
-            ListenError: cannot listen on an address.
-        """
+        """Accept connections on the peer URLs. Raises ListenError."""
         self._listener = Listener(
             urls, flag="--listen-peer-urls", rpcs=self._served, message_bytes_max=MESSAGE_BYTES_MAX, tls=self._tls
         )
@@ -157,9 +146,7 @@ class PeerTransport:
         self._handshake.close()
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
-        """Set the other members of the cluster. Removed members are told of their removal, and disconnected shortly
-        after.
-        """
+        """Set the other members. Removed members are notified, and disconnected shortly after."""
         self._members = members
         known = {member.ID: member for member in members} | self._discovery.newer_members()
         unverified = self._discovery.unverified_members()
@@ -200,9 +187,7 @@ class PeerTransport:
             self._report(TransportFailed(error))
 
     async def _disconnect_removed(self, node: NodeId) -> None:
-        """Wait, so that a removed member can receive the log entry that removes it, then notify the member and close
-        the connection.
-        """
+        """Give a removed member time to receive the entry that removes it, then notify and disconnect it."""
         await asyncio.sleep(DISCONNECT_AFTER_S)
         link = self._links[node]
         if node in self._discovery.removed:
@@ -221,9 +206,7 @@ class PeerTransport:
         del self._disconnecting[node]
 
     def _address(self, member: rpc_pb2.Member, unverified: rpc_pb2.Member) -> PeerAddress:
-        """Return the addresses of a member. `member` and `unverified` describe the same member, but `unverified` comes
-        from the member table of an unverified node.
-        """
+        """Return the addresses of a member. `unverified` is the same member in the table of an unverified node."""
         name = member.name or f"{member.ID:x}"
         dials = tuple(dict.fromkeys(self._dial_address(name, url) for url in member.peerURLs))
         elsewhere = self._dial_address(name, unverified.peerURLs[0]) if are_urls(unverified.peerURLs) else ""
@@ -245,8 +228,7 @@ class PeerTransport:
             link.flush()
 
     async def send_snapshot(self, message: InstallSnapshot, path: Path) -> int:
-        """Send the snapshot file at `path`. Returns the log index up to which the receiver's log matches the sender's
-        after the transfer.
+        """Send the snapshot file at `path`. Returns the index up to which both logs then match.
 
         Raises:
             PeerError: the peer is unknown, refused the snapshot or stopped reading, or the stream broke.
@@ -313,9 +295,7 @@ class PeerTransport:
         return {node: link.address for node, link in self._links.items()}
 
     def unreachable(self) -> dict[str, str]:
-        """Return the name and address of each peer without a connection, and the reason why the connection is
-        missing.
-        """
+        """Return why each peer without a connection is unreachable, by its name and address."""
         return {
             f"{link.name} ({link.address})": link.error or "" for link in self._links.values() if not link.is_connected
         }

@@ -6,9 +6,9 @@
     `frames.py`       encodes frames, and defines the limits that each side sets for the other side.
     `hpack.py`        compresses and decompresses headers, with the Huffman code in `huffman.py`.
 
-This package needs about 10 µs of CPU time to process the frames of a unary call. Existing HTTP/2 libraries need several
-times as much CPU time as this package. The file `tests/net/http2/test_rules.py` has a test case for each rule of RFC
-9113 that a peer can violate.
+The frames of a unary call take about 10 µs of CPU time, and existing libraries need several times as much
+(`python -m benchmarks.http2`). `tests/net/http2/test_rules.py` has a case for each rule of RFC 9113 that a peer can
+violate.
 
 This package must not import sockets, asyncio or any other part of raftkv.
 """

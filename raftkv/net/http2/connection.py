@@ -7,8 +7,7 @@ On the server's side, each request that arrives creates a stream. A client passe
 `Connection`, and calls `Connection.ask` to begin a request.
 
 This module sets no timers and starts no tasks. Data that exceeds the peer's flow-control window waits in its stream.
-When all waiting data has been sent, the connection calls `Stream.sent`. To save memory, a handler should produce more
-data for a stream only after the connection has called `Stream.sent`.
+To save memory, a handler should produce more only after `Stream.sent`, which reports that all of it has been sent.
 
 An error within one stream resets that stream (`StreamError`). An error that concerns the whole connection ends the
 connection (`Http2Error`). The memory that a peer can occupy is bounded by limits on open streams, headers, flow-control
@@ -47,21 +46,15 @@ S = TypeVar("S", bound=Stream)
 
 LAST_STREAM_NUMBER: Final = 2**31 - 1
 GOODBYE: Final = b"goodbye!"
-"""Payload of the PING frame that follows a GOAWAY frame. The reply to this PING frame shows that the peer has read the
-GOAWAY frame.
-"""
+"""Payload of the PING frame after a GOAWAY frame. The reply shows that the peer has read the GOAWAY."""
 ALL_READ: Final = b"allread?"
 """Payload of the PING frame that follows the last response. The socket must stay open until the reply: a closed socket
 answers data with a TCP reset, after which the peer's next write fails, and it drops the responses that it has not read.
 """
 REPLIES_UNREAD_MAX: Final = 1_000
-"""The connection is closed if more than this number of replies are waiting because the peer does not read them. Replies
-are sent to PING frames, SETTINGS frames and refused requests.
-"""
+"""The connection is closed if the peer leaves more replies unread: to PING, SETTINGS and refused requests."""
 CONTINUATIONS_MAX: Final = 128
-"""Maximum number of CONTINUATION frames in a header block. CONTINUATION frames can be empty, so a limit on their total
-size is not enough.
-"""
+"""Maximum number of CONTINUATION frames in a header block. They can be empty, so a size limit is not enough."""
 SKIPS_KEPT: Final = 16
 WHOLE_BYTES_MAX: Final = 1 << 18
 """A part of a body up to this size is written in one piece if HTTP/2 flow control allows it. Larger parts are written
@@ -70,9 +63,7 @@ frame by frame, so that the socket's buffer stays small.
 
 
 Accept = Callable[["Connection", int, RequestHead], Stream]
-"""Function that creates the stream for a new request. Consecutive requests with equal headers can get the same
-`RequestHead` object.
-"""
+"""Creates the stream for a new request. Consecutive requests with equal headers can share one `RequestHead`."""
 
 
 class Connection:
@@ -154,17 +145,12 @@ class Connection:
         """The highest identifier of a stream that was ever opened on this connection."""
         self._last_fields: Fields | None = None
         self._last_head: RequestHead
-        """The headers of the last request on this connection, which were already checked. If the next request has the
-        same headers, as most requests of a client do, they are not checked again.
-        """
+        """The headers of the last request. If the next one has the same, as most do, they are not checked again."""
         self._skipped: deque[range] = deque(maxlen=SKIPS_KEPT)
-        """Ranges of stream identifiers that the peer has not used, although it has used higher ones. HTTP/2 does not
-        allow the peer to use a skipped stream identifier later.
-        """
+        """Stream identifiers that the peer has skipped, and therefore must not use later."""
         self._last_left = 0
-        """Highest identifier of all streams that this side has ended while the peer could still send on them. If this
-        side has ended a stream and the peer still sends frames on it, the frames are ignored, because the peer might
-        have sent them before it noticed the end.
+        """Highest identifier of a stream that this side has ended while the peer could still send. Frames on such
+        streams are ignored, because the peer might have sent them before it noticed the end.
         """
         self._is_greeted = False
         self._is_refusing = False
@@ -174,13 +160,9 @@ class Connection:
         self._peer_frame_bytes = frames.PAYLOAD_BYTES_DEFAULT
         self._peer_table_bytes = TABLE_BYTES_MAX
         self._owes_table_size = False
-        """True if the peer has reduced the size of HPACK's dynamic table, and this side has not confirmed the new size
-        yet. The next header block contains the confirmation.
-        """
+        """Whether the next header block must confirm that the peer has reduced HPACK's dynamic table."""
         self._has_more_room = False
-        """Whether a received frame might allow this side to send waiting data again. After all received frames have
-        been processed, waiting data is sent.
-        """
+        """Whether a received frame might allow waiting data to be sent, once all frames are processed."""
         self._has_wider_windows = False
         self._waiting: dict[Stream, None] = {}
         """Streams with unsent data, in the order in which they will send more of it."""
@@ -190,9 +172,7 @@ class Connection:
         self._held_bytes = 0
         self._needed_bytes = HEAD_BYTES
         self._block: tuple[int, int, list[bytes]] | None = None
-        """An incomplete header block, as a tuple of the stream identifier, the flags, and the parts that have
-        arrived.
-        """
+        """An incomplete header block: the stream identifier, the flags, and the parts so far."""
 
     def greet(self) -> None:
         """Send this side's settings. Call `greet` before any other method of the connection."""
@@ -277,10 +257,7 @@ class Connection:
         return position
 
     def _read_preface(self, data: bytes) -> int:
-        """Check that the first bytes on the connection are those of an HTTP/2 peer. A client must begin with the HTTP/2
-        preface, and the first frame of either side must be SETTINGS. Returns the position of the first frame in the
-        data.
-        """
+        """Check a client's preface, and that either side begins with SETTINGS. Returns the first frame's position."""
         preface = PREFACE if self._accept is not None else b""
         start = len(preface)
         kind, flags = data[start + 3 : start + 4], data[start + 4 : start + 5]
@@ -393,11 +370,7 @@ class Connection:
             stream.received(b"", True)
 
     def _more_headers(self, stream: Stream, fields: Fields, is_last: bool) -> None:
-        """Process a header block that belongs to an open stream: the headers of a response, or trailers.
-
-        Raises:
-            StreamError: the headers are malformed, or HTTP/2 does not allow headers at this point of the stream.
-        """
+        """Process the headers of a response, or trailers. Raises StreamError if they are malformed or misplaced."""
         if stream.is_ended_by_peer:
             raise StreamError("headers after the end of a stream", ErrorCode.STREAM_CLOSED)
         if self._accept is None and not stream.is_answered:
@@ -421,9 +394,7 @@ class Connection:
             stream.received(b"", True)
 
     def _other(self, kind: int, number: int, flags: int, payload: bytes) -> None:
-        """Process a frame of any type except DATA, HEADERS and CONTINUATION. Frames of unknown types are ignored,
-        because extensions of HTTP/2 might define them.
-        """
+        """Process any frame but DATA and HEADERS. Unknown types are ignored, because extensions might define them."""
         if number and kind in (frames.SETTINGS, frames.PING, frames.GOAWAY):
             raise ProtocolError(f"a frame on stream {number} that concerns the whole connection")
         match kind:
@@ -467,10 +438,7 @@ class Connection:
             stream.was_reset(frames.number.unpack(payload)[0])
 
     def _goes_away(self, payload: bytes) -> None:
-        """Process a GOAWAY frame. When the client has received a GOAWAY frame, it begins no more requests on this
-        connection. A GOAWAY frame names the last request that the server has processed, so the server has ignored all
-        later requests.
-        """
+        """Process a GOAWAY frame: the client begins no more requests, and those after the named one were ignored."""
         if len(payload) < frames.two_numbers.size:
             raise FrameSizeError("GOAWAY without 8 bytes")
         if self._accept is not None:
@@ -519,9 +487,7 @@ class Connection:
                 pass
 
     def _check_windows(self) -> None:
-        """The peer has changed SETTINGS_INITIAL_WINDOW_SIZE. Check that no stream's flow-control window exceeds the
-        limit of HTTP/2.
-        """
+        """Check that no stream's window exceeds the limit after a change of SETTINGS_INITIAL_WINDOW_SIZE."""
         if not self._has_wider_windows:
             return
         self._has_wider_windows = False
@@ -555,9 +521,7 @@ class Connection:
             self._send_on(stream)
 
     def _is_idle(self, number: int) -> bool:
-        """Return whether no request has used this stream identifier yet. Streams with even identifiers never begin,
-        because they are reserved for server push.
-        """
+        """Whether no request has used this identifier yet. Even ones are reserved for server push."""
         return number > self._last_stream or not number & 1
 
     def _break(self, number: int, error: StreamError) -> None:
@@ -570,9 +534,7 @@ class Connection:
             stream.was_broken(error)
 
     def _reply(self, frame: bytes) -> None:
-        """Send the reply to a PING or SETTINGS frame, or to a refused request. The connection ends if the peer leaves
-        too many replies unread.
-        """
+        """Reply to PING, SETTINGS or a refused request, unless the peer leaves too many replies unread."""
         if self._is_paused:
             self._replies_unread += 1
             if self._replies_unread > REPLIES_UNREAD_MAX:
@@ -583,15 +545,11 @@ class Connection:
 
     @property
     def may_ask(self) -> bool:
-        """Return whether a client can begin another request now. If the server's limit of open requests is reached, the
-        client must wait until one of its requests has ended.
-        """
+        """Whether a client can begin another request now. At the server's limit, it must wait until one has ended."""
         return len(self.streams) < self.peer_streams_max and not self.is_going_away
 
     def ask(self, make: Callable[[Connection, int], S], headers: bytes) -> S:
-        """Begin a request as a client. The request's headers are sent at once. `make` creates the stream, which sends
-        the request's body and receives the response.
-        """
+        """Begin a request as a client, and send its headers at once. `make` creates its stream."""
         assert self._accept is None, "a server sends no requests"
         assert self.may_ask, "the server takes no more requests"
         self._last_stream += 2
@@ -630,9 +588,7 @@ class Connection:
             self._write_headers(stream, headers)
 
     def send(self, stream: Stream, data: bytes) -> None:
-        """Send a part of the body of a request or response. Data for which the peer or the socket has no room waits in
-        `Stream.unsent`.
-        """
+        """Send a part of a body. Data for which the peer or the socket has no room waits in `Stream.unsent`."""
         if stream.is_over:
             return
         size = len(data)
@@ -739,9 +695,7 @@ class Connection:
         self.write(frames.goaway(LAST_STREAM_NUMBER, ErrorCode.NO_ERROR) + frames.frame(frames.PING, 0, 0, GOODBYE))
 
     def _refuse(self) -> None:
-        """Refuse new requests from now on, because the client has read the GOAWAY frame and can send its requests over
-        another connection.
-        """
+        """Refuse new requests, because the client has read the GOAWAY frame and can use another connection."""
         self._is_refusing = True
         self.write(frames.goaway(max(0, self._last_stream), ErrorCode.NO_ERROR))
         if not self.streams:
@@ -754,9 +708,7 @@ class Connection:
             stream.lost()
 
     def _over(self, stream: Stream) -> None:
-        """Handle a stream on which this side has finished sending. When a server has sent its complete response, it
-        ignores the rest of the request. A client that has sent its complete request still waits for the response.
-        """
+        """This side has finished sending. A server ignores the rest of the request; a client awaits the response."""
         stream.is_ended_by_us = True
         if not stream.is_ended_by_peer:
             if self._accept is None:

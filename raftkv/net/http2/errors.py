@@ -50,9 +50,7 @@ class StreamClosed(Http2Error):
 
 
 class CompressionError(Http2Error):
-    """The peer has sent a header block that cannot be decoded. After this error, the connection must be closed, because
-    later header blocks depend on the damaged one.
-    """
+    """A header block cannot be decoded. This ends the connection, because later blocks depend on it."""
 
     code = ErrorCode.COMPRESSION_ERROR
 
@@ -70,17 +68,13 @@ class FrameSizeError(Http2Error):
 
 
 class TooMuch(Http2Error):
-    """The peer exceeds a limit of this side for headers or for unread replies, although the rules of HTTP/2 allow
-    this.
-    """
+    """The peer follows the rules of HTTP/2, but exceeds this side's limit for headers or unread replies."""
 
     code = ErrorCode.ENHANCE_YOUR_CALM
 
 
 class StreamError(Exception):
-    """The peer made an error in one stream. Only the affected stream ends, and the other streams of the connection
-    continue.
-    """
+    """The peer made an error in one stream. The other streams continue."""
 
     def __init__(self, text: str, code: ErrorCode = ErrorCode.PROTOCOL_ERROR) -> None:
         super().__init__(text)

@@ -22,9 +22,7 @@ _OF_CONNECTIONS: Final = frozenset(
 _TE_TRAILERS: Final = (b"te", b"trailers")
 _NAME_CHARACTERS: Final = b":!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyz"
 _space_around_value: Final = re.compile(rb"\n[ \t]|[ \t]\n").search
-"""Finds a space at the start or end of a header value. The argument must contain all header values, with a line feed
-before and after each value.
-"""
+"""Finds a space at the start or end of a header value, in all values with line feeds around each."""
 _length: Final = re.compile(rb"[0-9]{1,18}").fullmatch
 _status: Final = re.compile(rb"[1-9][0-9][0-9]").fullmatch
 
@@ -56,11 +54,7 @@ class ResponseHead(NamedTuple):
 
 
 def request_head(fields: Fields) -> RequestHead:
-    """Check the header section of a request.
-
-    Raises:
-        StreamError: the headers of the request violate a rule of HTTP/2.
-    """
+    """Check the header section of a request. Raises StreamError."""
     control = _checked(fields, _IN_REQUESTS)
     method, path = control.get(b":method", b""), control.get(b":path", b"")
     authority = control.get(b":authority", b"")
@@ -78,11 +72,7 @@ def request_head(fields: Fields) -> RequestHead:
 
 
 def response_head(fields: Fields) -> ResponseHead:
-    """Check the headers of a response, which can be interim (status 1xx) or final.
-
-    Raises:
-        StreamError: the response is malformed.
-    """
+    """Check the headers of an interim (1xx) or final response. Raises StreamError."""
     status = _checked(fields, _IN_RESPONSES).get(b":status", b"")
     if _status(status) is None:
         raise StreamError(f"invalid :status: {status!r}")
@@ -90,19 +80,12 @@ def response_head(fields: Fields) -> ResponseHead:
 
 
 def check_trailers(fields: Fields) -> None:
-    """Check a trailer section.
-
-    Raises:
-        StreamError: the message is malformed.
-    """
+    """Check a trailer section. Raises StreamError."""
     _checked(fields, frozenset())
 
 
 def _checked(fields: Fields, allowed: frozenset[bytes]) -> dict[bytes, bytes]:
-    """Check all header fields, and return those whose names begin with a colon.
-
-    For speed, this function joins all names and checks them together, and then does the same with the values.
-    """
+    """Check all fields, and return the pseudo-headers. For speed, names and values are each checked joined."""
     names, values = zip(*fields, strict=True) if fields else ((), ())
     joined_names = b"".join(names)
     count = joined_names.count(b":")

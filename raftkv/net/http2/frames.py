@@ -114,9 +114,7 @@ def goaway(last_stream: int, code: int, text: str = "") -> bytes:
 
 
 def headers(stream: int, block: bytes, flags: int, frame_bytes_max: int) -> bytes:
-    """Put a header block into a HEADERS frame, and also into CONTINUATION frames if it exceeds the peer's maximum frame
-    size.
-    """
+    """Put a header block into a HEADERS frame, and what exceeds the peer's frame size into CONTINUATION frames."""
     if len(block) <= frame_bytes_max:
         return frame(HEADERS, flags | END_HEADERS, stream, block)
     pieces = [block[start : start + frame_bytes_max] for start in range(0, len(block), frame_bytes_max)]

@@ -19,9 +19,8 @@ Fields = tuple[Field, ...]
 
 TABLE_BYTES_MAX = 4096
 NO_TABLE = b"\x20"
-"""Instruction in a header block that sets the size of the header table to 0. If the peer lowers its limit for the
-header table, HPACK requires that the next header block begins by changing the table's size. A table of size 0 is
-sufficient, because `encode` does not use the table.
+"""Sets the size of the header table to 0. After the peer has lowered its limit, the next header block must begin with a
+new size, and `encode` needs no table.
 """
 FIELD_OVERHEAD_BYTES = 32
 KNOWN_BLOCKS_MAX = 64
@@ -61,9 +60,7 @@ class Decoder:
         self._bytes = 0
         self._bytes_max = TABLE_BYTES_MAX
         self._known: dict[bytes, Fields] = {}
-        """Caches the decoded headers of each received header block. The cache is cleared when HPACK's dynamic table
-        changes. Header blocks that change HPACK's dynamic table are not cached.
-        """
+        """Decoded header blocks that did not change the dynamic table. Cleared when the table changes."""
 
     def decode(self, block: bytes) -> Fields:
         """Return the fields of a complete header block. If a header block is received again, the result can be the same

@@ -24,22 +24,15 @@ CODE_LENGTHS = bytes.fromhex(
 END = 256
 
 Step = tuple[int, bytes, bool]
-"""Result of decoding four bits, with the next state, the decoded symbols, and whether a string may end in that state.
-"""
+"""Result of decoding four bits: the next state, the symbols, and whether a string may end in that state."""
 
 
 KNOWN_BYTES_MAX = 64
-"""Maximum size, in bytes, of an encoded string whose decoded text is cached. Caching helps because most headers are
-repeated.
-"""
+"""Encoded strings up to this size are cached, because most headers are repeated."""
 
 
 def decode(coded: bytes) -> bytes:
-    """Decode a string.
-
-    Raises:
-        CompressionError: the string contains an invalid code, or invalid padding in its last byte.
-    """
+    """Decode a string. Raises CompressionError for an invalid code or padding."""
     return _decode_known(coded) if len(coded) <= KNOWN_BYTES_MAX else _decode(coded)
 
 
@@ -89,9 +82,8 @@ def _step(children: list[list[int]], place: int, half: int, filling: set[int]) -
 
 
 def _tree() -> list[list[int]]:
-    """Return the binary tree of all Huffman codes. Each node of the tree has two children, one for the bit 0 and one
-    for the bit 1. A node is stored as a list of two numbers, one for each child. If a child is another node of the
-    tree, the number is the index of that node. If a child is a decoded symbol, the number is negative: `-1 - symbol`.
+    """Return the binary tree of all codes. A node is a list of its children for the bits 0 and 1. A child is the index
+    of another node, or `-1 - symbol` for a leaf.
     """
     children = [[0, 0]]
     code = length_before = 0

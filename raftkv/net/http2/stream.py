@@ -1,8 +1,4 @@
-"""One HTTP/2 stream, which carries a request and its response.
-
-The connection calls the methods `received`, `answered`, `lost` and `sent`, which servers and clients implement in
-subclasses of `Stream`.
-"""
+"""One HTTP/2 stream. Servers and clients subclass `Stream` to receive the events of the connection."""
 
 from __future__ import annotations
 
@@ -64,9 +60,7 @@ class Stream:
     # Events from the connection ---------------------------------------------------------------------------------------
 
     def received(self, piece: bytes, is_last: bool) -> None:
-        """Called when a part of the body has arrived, which can be empty. When this part of the body has been
-        processed, call `taken` with its size. Calling `taken(size)` allows the peer to send `size` more bytes.
-        """
+        """Called with each part of the body, which can be empty. After processing it, call `taken` with its size."""
         raise NotImplementedError
 
     def answered(self, fields: Fields) -> None:

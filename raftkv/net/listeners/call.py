@@ -11,8 +11,7 @@ from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.exchange import Identity
 
 Response = bytes | list[bytes]
-"""A serialized response. A long response is a list of parts, because copying it in one step would block the event loop.
-"""
+"""A serialized response. A long one is a list of parts, because copying it at once would block the event loop."""
 
 
 def whole(response: Response) -> bytes:
@@ -40,9 +39,7 @@ class Call(Protocol):
 
     @property
     def metadata(self) -> Metadata:
-        """The client's headers, with names in lower case. The values of binary headers, whose names end in `-bin`, are
-        bytes.
-        """
+        """The client's headers, with names in lower case. Values are bytes if the name ends in `-bin`."""
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         """Send one serialized response of a stream. Returns when the client has room for the next response.

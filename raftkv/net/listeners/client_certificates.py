@@ -1,6 +1,4 @@
-"""Checks whether a client certificate was revoked, and whether it is valid for an allowed host name. The TLS handshake
-has already checked the certificate's CA and dates.
-"""
+"""Checks client certificates for revocation and allowed names. The handshake has checked their CA and dates."""
 
 from __future__ import annotations
 
@@ -86,9 +84,7 @@ class RevokedCertificates:
         self._lists = read_revocation_lists(path, flag=flag)
 
     def check(self, connection: ssl.SSLObject, name: str) -> None:
-        """Raises CertificateRefused if a certificate that the client sent is revoked, or if the changed file of
-        revocation lists cannot be read.
-        """
+        """Raises CertificateRefused if one of the client's certificates is revoked, or the file is unreadable."""
         stamps = stamps_of([self._path])
         if stamps != self._stamps:
             try:
@@ -126,9 +122,7 @@ def read_revocation_lists(path: Path, *, flag: str) -> list[x509.CertificateRevo
 
 
 def _common_name(certificate: dict[str, Any]) -> str:
-    """Return the common name of the certificate's subject. If there are several common names, return the last one, as
-    Go does.
-    """
+    """Return the common name of the certificate's subject; of several, the last one, as Go does."""
     names = [value for part in certificate["subject"] for kind, value in part if kind == "commonName"]
     return names[-1] if names else ""
 
@@ -161,9 +155,7 @@ def is_valid_for(host: str, names: AlternativeNames) -> bool:
 
 
 def _matches(name: str, host: str) -> bool:
-    """Compare a host name with a name from a certificate. An invalid host name matches only an identical name in the
-    certificate.
-    """
+    """Compare a host name with a name from a certificate. An invalid host name matches only itself."""
     bare = host.removesuffix(".")
     if not (_NAME.fullmatch(bare) and _PATTERN.fullmatch(name) and name != "*"):
         return name == host and host not in ("", ".")

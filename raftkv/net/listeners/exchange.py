@@ -77,9 +77,7 @@ class Exchange(Protocol):
 
 
 Answer = Callable[[Exchange], Awaitable[None]]
-"""Function that handles the HTTP requests to a port. The handler must respond to every request; an exception in the
-handler is a bug.
-"""
+"""Handles the HTTP requests to a port. It must respond to every request; an exception is a bug."""
 
 
 class MalformedBody(Exception):

@@ -1,6 +1,4 @@
-"""Detects from the metadata of files whether the files have changed since they were read. Reading the metadata of the
-files takes only microseconds.
-"""
+"""Detects from their metadata whether files have changed, which takes only microseconds."""
 
 from __future__ import annotations
 
@@ -12,9 +10,8 @@ Stamps = tuple[tuple[int, ...], ...]
 
 
 def stamps_of(paths: Iterable[Path]) -> Stamps:
-    """Return the metadata of each file, which is empty if the file does not exist. Call this function before you read
-    the content of the files. If a file changes while its content is being read, a later comparison of the metadata
-    detects the change.
+    """Return the metadata of each file; empty if it does not exist. Call this before reading the files, so that a
+    change during the read is detected later.
     """
     return tuple(map(_stamp_of, paths))
 

@@ -5,15 +5,10 @@ from __future__ import annotations
 import asyncio
 
 AHEAD_BYTES_MAX = 64 * 1024
-"""Maximum size, in bytes, of received data that the handler has not read yet. While more data waits for the handler,
-the server does not read from the socket. A single read from the socket can return more data, so the size of the waiting
-data can exceed this limit.
-"""
+"""The server stops reading from the socket while more data waits for the handler. One read can exceed this limit."""
 
 PIECE_BYTES = 1 << 20
-"""Maximum size of a single write, in bytes. With TLS, asyncio accepts writes of any size, and reports a full buffer
-only at the next write.
-"""
+"""Maximum size of one write. With TLS, asyncio accepts any size, and reports a full buffer only at the next write."""
 
 
 class Flow:
@@ -69,8 +64,8 @@ class Flow:
             self._transport.write(data)
 
     async def send(self, *parts: bytes) -> None:
-        """Send data to the client, but not faster than the client reads it. Returns when the client has received most
-        of this data. Between two pieces of long data, other tasks can run.
+        """Send data no faster than the client reads it, and let other tasks run between its pieces. Returns when the
+        client has received most of it.
         """
         left = sum(map(len, parts))
         if left <= PIECE_BYTES:

@@ -1,5 +1,4 @@
-"""Handles one gRPC call on an HTTP/2 stream, which includes decoding the requests, running the method, and sending its
-responses and status.
+"""One gRPC call on an HTTP/2 stream: decodes the requests, runs the method, and sends its responses and status.
 
 To make unary calls cheap, equal headers are interpreted only once, and each response is sent in one write.
 """
@@ -40,13 +39,11 @@ log = logging.getLogger("raftkv.server")
 DEADLINE_EXCEEDED: Final = "context deadline exceeded"
 NO_GRPC: Final = "this port serves plain HTTP, no gRPC"
 UNREAD_BYTES_MAX: Final = 4 << 20
-"""Maximum total size, in bytes, of the responses to unary calls that the client of one connection has not read yet.
-While the client has more unread responses than this, its next unary calls are not executed.
-"""
+"""While a connection has more unread responses to unary calls than this, its next unary calls wait."""
 
 STALLED_S: Final = 30.0
-"""If a client reads nothing of a long response to a unary call for this number of seconds, the server ends the call. TCP
-does not detect such a client, because the client's host acknowledges the data.
+"""A unary call is ended if its client reads nothing of a long response for this time. TCP does not detect such a
+client, because its host acknowledges the data.
 """
 _OK: Final = Envelope(HEADERS, TRAILERS_OK)
 
@@ -319,18 +316,14 @@ class GrpcCall(Served):
                 self._cancel()
 
     def _is_whole(self, piece: bytes) -> bool:
-        """Return whether the received data consists of exactly one gRPC message, which is uncompressed and not too
-        large.
-        """
+        """Whether the data is exactly one gRPC message, uncompressed and not too large."""
         if len(piece) < PREFIX_BYTES:
             return False
         is_compressed, size = prefix.unpack_from(piece)
         return not is_compressed and size == len(piece) - PREFIX_BYTES <= self._headers.message_bytes_max
 
     async def _serve(self, serve: Callable[[T, Call], Awaitable[Response | None]], request: T) -> None:
-        """Run an RPC method. If the method is unary, its result is sent as the response. If the method is not unary, it
-        sends its responses itself.
-        """
+        """Run an RPC method, and send its result if it is unary. Other methods send their responses themselves."""
         try:
             response = await serve(request, self)
         except asyncio.CancelledError:
@@ -351,9 +344,7 @@ class GrpcCall(Served):
     # End of the call --------------------------------------------------------------------------------------------------
 
     def fail(self, error: RequestError) -> None:
-        """End the call with the status of this error. The trailers also tell the client whether a failed write might
-        have been applied.
-        """
+        """End the call with this error. The trailers also say whether a failed write might have been applied."""
         self._end(trailers(error.code, error.message, error.outcome))
 
     def cut_off(self) -> None:
@@ -376,9 +367,7 @@ class GrpcCall(Served):
         self._cancel()
 
     def _forget_task(self) -> None:
-        """Drop the reference to the cancelled task. A reference cycle between the call and its task would keep the
-        responses of the call in memory.
-        """
+        """Drop the cancelled task, because a reference cycle with it would keep the responses in memory."""
         self.task = None
 
     def _cancel(self) -> None:

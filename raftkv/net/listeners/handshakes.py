@@ -1,6 +1,4 @@
-"""Adds features to TLS handshakes that Python's ssl and the event loop lack, such as new certificates while a node
-runs, alerts after errors, and additional checks. The module `tls_context` uses these classes for its TLS contexts.
-"""
+"""Features of TLS handshakes that Python lacks: new certificates at run time, alerts after errors, extra checks."""
 
 from __future__ import annotations
 
@@ -15,9 +13,7 @@ WITHOUT_TLS = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length:
 
 
 failures: ContextVar[list[ssl.SSLError] | None] = ContextVar("failures", default=None)
-"""List to which the errors of failed TLS handshakes are appended. An event loop does not pass on these errors, but only
-reports that the client has disconnected.
-"""
+"""Collects the errors of failed TLS handshakes, because an event loop only reports that the client has disconnected."""
 
 
 class ChangingContext(ssl.SSLContext):
@@ -42,9 +38,7 @@ class ChangingContext(ssl.SSLContext):
 
 
 def checked_by(check: Callable[[ssl.SSLObject], object]) -> type[ssl.SSLObject]:
-    """Return a class that runs an additional check after the TLS handshake of an outgoing connection. The handshake
-    fails if `check` raises SSLError.
-    """
+    """Return a class that also runs `check` in the handshake of an outgoing connection. SSLError makes it fail."""
 
     class CheckedHandshake(ssl.SSLObject):
         def do_handshake(self) -> None:

@@ -33,9 +33,8 @@ HEAD_S = 10.0
 KEEPALIVE_S = 300.0
 """Time without requests after which a connection is closed, in seconds."""
 LINGER_S = 2.0
-"""Time for which the server continues to read a request after it has already sent the response, in seconds. If the
-server closed the connection immediately after its response, the client might see a connection error instead of the
-response.
+"""Time for which the server still reads a request after its response. If it closed at once, the client might see a
+connection error instead of the response.
 """
 HALF_CLOSED_S = 2.0
 """Time limit for the response to a client that has closed its sending direction, in seconds. The server cannot detect
@@ -103,9 +102,7 @@ class Http1Protocol(asyncio.Protocol):
             self._next_request()
 
     def eof_received(self) -> bool:
-        """Called when the client signals that it will send no more data. The client might have disconnected, or might
-        still wait for its response, as `nc -N` does.
-        """
+        """The client will send no more. It might have disconnected, or still wait for its response, as `nc -N` does."""
         exchange = self._exchange
         if exchange is None or exchange.method not in ("GET", "HEAD") or not self._transport.can_write_eof():
             self._cancel()  # TLS connections cannot stay open in one direction only.
@@ -157,9 +154,7 @@ class Http1Protocol(asyncio.Protocol):
             self._after(HEAD_S, self._close)
 
     async def _serve(self, exchange: Http1Exchange | ShortExchange) -> bool:
-        """Answer a request. Returns whether the response is complete. An exception in the request's handler is a bug,
-        for which the client gets an error response.
-        """
+        """Answer a request, with an error if its handler has a bug. Returns whether the response is complete."""
         try:
             await self._answer(exchange)
             assert exchange.is_answered, "without an answer, or without its end"

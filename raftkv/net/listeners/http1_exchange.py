@@ -24,13 +24,9 @@ HEADERS_MAX = 128
 HEAD_BYTES_MAX = 64 * 1024
 """Maximum size of all headers of a request together, in bytes."""
 FEED_BYTES = 16 * 1024
-"""Maximum size, in bytes, of the data that is passed to h11 at once. With more data, h11 could block the event loop,
-because it parses all trailers in one step.
-"""
+"""Maximum data passed to h11 at once. It parses all trailers in one step, which could block the event loop."""
 PIECES_AT_ONCE = 64
-"""When the server reads a request body, it lets other tasks run each time it has read this number of chunks. A body can
-have very many chunks, because a chunk can consist of a single byte.
-"""
+"""Other tasks can run after this many chunks of a request body, each of which might be a single byte."""
 
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
 _ORIGIN = re.compile(r"https?://([^/?]*)", re.IGNORECASE)
@@ -141,9 +137,7 @@ class Http1Exchange:
             self._flow.write(head)
 
     def _skip_rest(self) -> None:
-        """Discard received data of the request's body that the handler has not read, which is usually only the end
-        marker.
-        """
+        """Discard the part of the body that the handler has not read, usually only the end marker."""
         for _ in range(PIECES_AT_ONCE):
             if self._is_read:
                 return

@@ -30,9 +30,7 @@ _NO_BODY: Final = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 
 
 class ShortExchange:
-    """One short HTTP/1.1 request, and its response. This class implements the protocol `Exchange`. `Http1Protocol` can
-    use a `ShortExchange` in place of an `Http1Exchange`.
-    """
+    """Implements `Exchange` for a short HTTP/1.1 request, in place of an `Http1Exchange`."""
 
     is_read = True
 
@@ -97,15 +95,11 @@ class ShortExchange:
         return self.is_answered and not self.is_last
 
     def leave(self) -> None:
-        """Do nothing. An `Http1Exchange` must return data of the next request to the connection's buffer, but a
-        `ShortExchange` never removes such data from the buffer.
-        """
+        """Do nothing: unlike an `Http1Exchange`, this never takes data of the next request from the buffer."""
 
 
 def short_exchange(head: bytes, flow: Flow, *, connection: str, identity: Identity | None) -> ShortExchange | None:
-    """Read a short request, including its body. Returns None if the request is too long or uses a feature of HTTP that
-    this function does not support. `http1_exchange` must then handle the request.
-    """
+    """Read a short request with its body. Returns None if it is too long or needs `http1_exchange` otherwise."""
     found = _HEAD.fullmatch(head)
     if found is None:
         return None

@@ -18,9 +18,8 @@ log = logging.getLogger("raftkv.http")
 
 UNWANTED_BYTES_MAX = 4 << 20
 UNWANTED_S = 0.5
-"""If the handler has not read the whole request body, the server continues to receive the body for up to this number of
-seconds. The server sends the response afterwards. If the server interrupted the upload, curl would not show the
-response.
+"""Time for which the server still receives a body that the handler has not read, before it responds. If it interrupted
+the upload, curl would not show the response.
 """
 
 

@@ -26,9 +26,7 @@ log = logging.getLogger("raftkv.server")
 GRPC_TYPE = b"application/grpc"
 LIMITS = Limits()
 FLUSH_BYTES = 1 << 18
-"""Maximum size, in bytes, of responses that are collected for a single write. When the collected responses reach this
-size, they are written immediately instead of in the event loop's next iteration.
-"""
+"""Collected responses of this size are written at once, instead of in the event loop's next iteration."""
 
 
 @dataclass(slots=True)
@@ -74,14 +72,9 @@ class Http2Protocol(asyncio.Protocol):
         self._traffic = traffic or Traffic()
         self._waiting: OrderedDict[GrpcCall, None] = OrderedDict()
         self._unread_bytes = 0
-        """Total size, in bytes, of responses to unary calls that the client has not read yet. The responses of
-        streaming methods are not included in this size, because a streaming method itself waits until the client has
-        read enough.
-        """
+        """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
         self.unsent_pieces_bytes = 0
-        """Total size, in bytes, of the response pieces that the connection has not accepted yet. Only long responses
-        are sent in pieces.
-        """
+        """Size of the pieces of long responses that the connection has not accepted yet."""
         self._last_head: RequestHead | None = None
         self._last_headers: CallHeaders
         self._outgoing: list[bytes] = []
@@ -183,9 +176,7 @@ class Http2Protocol(asyncio.Protocol):
             self._transport.write(data)
 
     def write_at_once(self) -> None:
-        """From now on, write each frame immediately, because this connection has a single stream, on which every message
-        is urgent.
-        """
+        """Write each frame immediately from now on: the connection has a single stream, whose messages are urgent."""
         self.flush()
         self.carrier.write = self._write_to_socket
 

@@ -31,9 +31,7 @@ from raftkv.net.listeners.tls_server import TlsServer
 log = logging.getLogger("raftkv.server")
 
 SILENCE_S: Final = 10.0
-"""Time after which a new connection is closed if the client has sent no data, or only a part of the HTTP/2 preface, in
-seconds.
-"""
+"""A new connection is closed if the client sends nothing, or only a part of the HTTP/2 preface, for this time."""
 FILES_RESERVED: Final = 256
 """Number of open files that are reserved for the node's log, its state and its peers, and not available for clients."""
 CUT_OFF_S: Final = 1.0
@@ -41,9 +39,7 @@ CUT_OFF_S: Final = 1.0
 
 
 def elsewhere(urls: Sequence[str] = ()) -> Answer:
-    """Return a handler for requests that are not gRPC calls, on a port that serves only gRPC. The response of the
-    handler lists the URLs at which other HTTP requests are served.
-    """
+    """Return a handler for plain HTTP on a port that serves only gRPC. It responds with the URLs that serve HTTP."""
     where = f"; HTTP is served at {', '.join(urls)}" if urls else ""
     text = f"this port serves gRPC alone{where}\n".encode()
 
@@ -124,9 +120,7 @@ class Listener:
                 self._servers.append(TlsServer(bound, context, lambda: _UnidentifiedConnection(self), who))
 
     async def close(self, grace_s: float) -> None:
-        """Accept no more connections, wait up to `grace_s` seconds for calls in progress, and then end the remaining
-        calls. Callers may call `close` twice, or without a previous call of `open`.
-        """
+        """Stop accepting, and end the calls that remain after `grace_s`. May be called twice, or without `open`."""
         while self._sockets:
             self._sockets.pop()[0].close()
         while self._servers:
@@ -162,9 +156,7 @@ class Listener:
         return None if self._tls is None else self._tls.identify(transport)
 
     def arrived(self, newcomer: _UnidentifiedConnection, transport: asyncio.Transport) -> bool:
-        """Register a new connection. Returns False if the port is closed, or if there are too many connections. The
-        operating system might accept a connection shortly before the port is closed.
-        """
+        """Register a connection. Returns False if there are too many, or the port was closed after it was accepted."""
         if not self._servers:
             return False
         if len(self._connections) >= self._connections_max:
@@ -179,9 +171,7 @@ class Listener:
 
 
 class _UnidentifiedConnection(asyncio.Protocol):
-    """A new connection, whose first bytes decide its protocol. The listener keeps this object, and uses it later to
-    close the connection.
-    """
+    """A new connection, whose first bytes decide its protocol. The listener later closes it through this object."""
 
     def __init__(self, listener: Listener) -> None:
         self._listener = listener

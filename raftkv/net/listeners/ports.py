@@ -14,15 +14,13 @@ from raftkv.net.addresses import address_of, has_wildcard, host_of, is_unix, por
 
 BACKLOG: Final = 4096
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""Settings of TCP keepalive, which are the seconds of silence before the first probe, the seconds between two probes,
-and the number of probes. With these settings, a connection to a host that no longer responds is closed after a minute.
+"""TCP keepalive: the seconds of silence before the first probe, the seconds between probes, and their number. A
+connection to a host that no longer responds is closed after a minute.
 """
 USER_TIMEOUT_MS: Final = 60_000
 """Time after which a connection is closed if the other side does not acknowledge sent data, in milliseconds."""
 _NOT_OURS: Final = {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}
-"""Errors which mean that this host does not have an address, such as the IPv6 address of `localhost` on a host without
-IPv6.
-"""
+"""Errors for an address that this host lacks, such as the IPv6 address of `localhost` on a host without IPv6."""
 
 
 def bound_sockets(url: str, *, flag: str) -> list[socket.socket]:
@@ -63,9 +61,7 @@ def bound_sockets(url: str, *, flag: str) -> list[socket.socket]:
 
 
 def _bound_unix(path: str) -> socket.socket:
-    """Listen on a Unix socket, and replace a socket file that a killed process has left behind. Raises OSError if
-    another process listens on the socket, or if the path is in use.
-    """
+    """Listen on a Unix socket, replacing the file of a killed process. Raises OSError if the path is in use."""
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         if _is_abandoned(path):

@@ -21,13 +21,9 @@ from raftkv.net.listeners.served import Port, Served
 from raftkv.pb.services import Method
 
 Unary = Callable[[bytes, Call], Awaitable[Response]]
-"""Handler of a unary method, which gets a serialized request and returns a serialized response. All handlers report
-errors by raising RequestError.
-"""
+"""Handler of a unary method, from a serialized request to a serialized response. All handlers raise RequestError."""
 ServerStreamHandler = Callable[[bytes, Call], Awaitable[None]]
-"""Handler of a method that receives one request and can send several responses. The handler writes the responses to the
-`Call`.
-"""
+"""Handler of a method that receives one request, and writes any number of responses to the `Call`."""
 Streaming = Callable[[AsyncIterator[bytes], Call], Awaitable[None]]
 """Handler of a method that receives a stream of requests. The handler writes the responses to the `Call`."""
 
@@ -38,8 +34,8 @@ M = TypeVar("M", bound=Message)
 def parsed(parse: Callable[[bytes], M], raw: bytes) -> M:
     """Parse the protobuf message of a request.
 
-    Fields that raftkv does not know are removed from the request. Unknown fields could be nested so deeply that the log
-    entry that contains the request could not be parsed. A log entry that cannot be parsed would stop every node.
+    Unknown fields are removed. They could be nested so deeply that the log entry with the request could not be parsed,
+    which would stop every node.
 
     Raises:
         RequestError: the message is invalid. The status code and text are the same as in gRPC for Go.
@@ -77,9 +73,7 @@ class PendingCall(Protocol):
 Raw = Callable[[Port, int], Served]
 """Function that creates the HTTP/2 stream for a call. The second argument is the identifier of the HTTP/2 stream."""
 BatchHandler = Callable[[bytes, PendingCall], bool]
-"""Handler that collects requests of several calls, executes them together, and then sends a response to each call.
-Returns False if the request must be executed alone.
-"""
+"""Handler that executes the requests of several calls together. Returns False if this one must be executed alone."""
 
 
 def failed_to_answer() -> RequestError:

@@ -87,8 +87,8 @@ class Tls:
         return self._current
 
     def _read_again(self) -> None:
-        """Load changed certificate files. If the changed certificate files are invalid, perhaps because they are still
-        being written, the old certificates stay in use until the next change.
+        """Load changed certificate files. If they are invalid, perhaps half written, the old certificates stay in use
+        until the next change.
         """
         try:
             context = make_context(self._config, self._pair)

@@ -137,9 +137,7 @@ def _load_pair(context: ssl.SSLContext, pair: ServerPair) -> None:
 
 
 def _refuse_password() -> NoReturn:
-    """Reject encrypted keys. OpenSSL would otherwise ask on the terminal for the password of an encrypted private
-    key.
-    """
+    """Reject an encrypted key, for which OpenSSL would ask for a password on the terminal."""
     raise _KeyIsEncrypted
 
 
