@@ -109,11 +109,13 @@ class Handshake:
     def check(self, hello: peer_pb2.Hello, *, known: Collection[NodeId], expected: NodeId | None = None) -> None:
         """Raises PeerError unless the peer is the expected member, or one of the known members."""
         if hello.protocol_version != PROTOCOL_VERSION:
-            raise PeerError(f"peer protocol version {hello.protocol_version}, this node speaks {PROTOCOL_VERSION}")
+            raise PeerError(
+                f"unsupported peer protocol version {hello.protocol_version} (expected: {PROTOCOL_VERSION})"
+            )
         lowest, highest = hello.protocol_lowest or 1, hello.protocol_highest or 1
         if lowest > PROTOCOL_HIGHEST or highest < PROTOCOL_LOWEST:
             raise PeerError(
-                f"the peer speaks the protocols {lowest} to {highest}, this node {PROTOCOL_LOWEST} to {PROTOCOL_HIGHEST}"
+                f"the peer supports protocols {lowest} to {highest}, this node {PROTOCOL_LOWEST} to {PROTOCOL_HIGHEST}"
             )
         if not self.is_of_cluster(hello):
             raise PeerError(f"cluster id {hello.cluster_id:x}, this node is of cluster {self._cluster_id:x}")
@@ -140,7 +142,7 @@ class Handshake:
         needed, known = self._cluster_version(), version_known(hello)
         if known < needed:
             raise PeerTooOld(
-                f"the cluster is at version {needed}, and the raftkv of this member knows {known}: install a newer one"
+                f"the cluster is at version {needed}, but this member supports only version {known}: upgrade raftkv"
             )
         if why := self.histories.check(hello):
             raise PeerDiverged(why)

@@ -101,7 +101,7 @@ def test_an_unreadable_revocation_list_refuses_all_clients(
     with port(server_pair, trusted_ca_file=ca.file, client_crl_file=revoked) as number:
         revoked.write_bytes(whole[:-40]) if damage == "half" else revoked.unlink()
         for _ in range(2):
-            assert "refused: nobody can know" in Caller(number, ca.file, alice).greeting()
+            assert "refused: cannot read the revocation list" in Caller(number, ca.file, alice).greeting()
 
         revoked.write_bytes(whole)
         assert Caller(number, ca.file, alice).greeting() == "alice"

@@ -206,7 +206,7 @@ async def test_a_peer_that_does_not_support_the_cluster_version_is_refused(tmp_p
         await eventually(lambda: refused.disowned)
 
         assert refused.disowned[0].startswith(f"n{refuser.node} refuses this member: the cluster is at version ")
-        assert refused.disowned[0].endswith(f"knows {CLUSTER_VERSION}: install a newer one")
+        assert refused.disowned[0].endswith(f"supports only version {CLUSTER_VERSION}: upgrade raftkv")
         assert not refuser.disowned
         refused.transport.send([heartbeat(refused.node, refuser.node, 1)])
         assert not refuser.received

@@ -538,7 +538,7 @@ class Connection:
         if self._is_paused:
             self._replies_unread += 1
             if self._replies_unread > REPLIES_UNREAD_MAX:
-                raise TooMuch("the peer asks, and reads no answer")
+                raise TooMuch("too many unread replies to PING, SETTINGS or refused requests")
         self.write(frame)
 
     # Sending ----------------------------------------------------------------------------------------------------------

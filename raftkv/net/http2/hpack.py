@@ -183,7 +183,7 @@ def _rest_of_integer(block: bytes, position: int, value: int) -> tuple[int, int]
         value += (byte & 0x7F) << shift
         if byte < 0x80:
             return value, position
-    raise CompressionError("an endless number in a header block")
+    raise CompressionError("a number in a header block is too long")
 
 
 def _string(block: bytes, position: int) -> tuple[bytes, int]:

@@ -91,7 +91,7 @@ class RevokedCertificates:
                 self._lists = read_revocation_lists(self._path, flag=self._flag)
             except ConfigError as error:
                 raise CertificateRefused(
-                    f"nobody can know whether the certificate of {name!r} is revoked: {error}"
+                    f"cannot read the revocation list to check the certificate of {name!r}: {error}"
                 ) from None
             self._stamps = stamps
         for serial in _serial_numbers(connection):
@@ -118,7 +118,7 @@ def read_revocation_lists(path: Path, *, flag: str) -> list[x509.CertificateRevo
     except OSError as error:
         raise ConfigError(f"{flag}: {path}: {error.strerror}") from None
     except ValueError:
-        raise ConfigError(f"{flag}: {path} holds no revocation list; allowed are PEM and DER") from None
+        raise ConfigError(f"{flag}: {path} contains no revocation list in PEM or DER format") from None
 
 
 def _common_name(certificate: dict[str, Any]) -> str:

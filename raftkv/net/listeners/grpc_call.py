@@ -257,7 +257,7 @@ class GrpcCall(Served):
         try:
             await self.write(response, stalled_s=STALLED_S)
         except TimeoutError:
-            log.warning("%s reads nothing of a long response, so its call was ended", self._port.name)
+            log.warning("cancelled a call from %s: the client stopped reading its response", self._port.name)
             self.carrier.reset(self, ErrorCode.CANCEL)
         finally:
             self._port.unread(-size)

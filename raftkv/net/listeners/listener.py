@@ -160,7 +160,7 @@ class Listener:
         if not self._servers:
             return False
         if len(self._connections) >= self._connections_max:
-            log.warning("%s: %d connections are the limit; one more was refused", self._flag, self._connections_max)
+            log.warning("%s: refused a connection: the limit of %d is reached", self._flag, self._connections_max)
             return False
         self._connections[newcomer] = transport
         return True

@@ -41,7 +41,7 @@ def bound_sockets(url: str, *, flag: str) -> list[socket.socket]:
     except OSError as error:
         raise ListenError(f"{flag}: cannot listen on {url}: {error.strerror or error}") from error
     except ValueError as error:  # Python raises ValueError for a host name that cannot be encoded.
-        raise ListenError(f"{flag}: cannot listen on {url}: this can be no host's name") from error
+        raise ListenError(f"{flag}: cannot listen on {url}: invalid host name") from error
     missing: OSError | None = None
     with ExitStack() as opened:
         sockets = []

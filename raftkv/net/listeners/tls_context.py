@@ -121,7 +121,7 @@ def _choose_suites(context: ssl.SSLContext, config: TlsConfig) -> None:
     missing = set(config.openssl_suites) - available
     if missing:
         raise ConfigError(
-            f"--cipher-suites: this machine's {ssl.OPENSSL_VERSION} does not speak {', '.join(sorted(missing))}"
+            f"--cipher-suites: {ssl.OPENSSL_VERSION} on this host does not support {', '.join(sorted(missing))}"
         )
 
 
