@@ -58,8 +58,7 @@ from raftkv.node.inbox import Inbox
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.membership.pending_members import PendingMembers
 from raftkv.node.ports import ApplierPort, LogPort, TransportPort
-from raftkv.node.requests.leader_waiters import LeaderWaiters
-from raftkv.node.requests.reply import Reply
+from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.requests import Requests
 from raftkv.node.saves import SaveQueue
 from raftkv.node.snapshots import SnapshotSender
@@ -148,7 +147,8 @@ class Node:
         )
         self._retention = LogRetention(config.entries_retained, config.log_bytes_retained)
         self._ticker = Ticker(config.tick_s, self.inbox.wake_now)
-        self._leader_waiters = LeaderWaiters()
+        self._leader_change = asyncio.Event()
+        """Set and replaced at each change of the leader, and set when the node stops."""
         self._pending_members = PendingMembers()
         self._hashes = Hashes(self._prepare_hash, failed=lambda error: self.inbox.post(Failed(error)))
         self._leases = LeaseClock(raft, tick_ms=1000 * config.tick_s)
@@ -299,7 +299,8 @@ class Node:
     async def leader_changed(self) -> None:
         """Wait until the leader changes or is lost. Raises Unavailable if the node stops."""
         self._check_running()
-        await self._leader_waiters.next_change()
+        await self._leader_change.wait()
+        self._check_running()
 
     def propose_membership(self, change: MembershipChange, data: bytes) -> int:
         """Append a membership change, and return its log index. Raises as `Raft.propose_membership` does."""
@@ -338,7 +339,7 @@ class Node:
         self._commit_notifier.stop()
         self._requests.stop(message)
         self._hashes.fail_all(message)
-        self._leader_waiters.fail_all(message)
+        self._leader_change.set()
         self._fast_failover.cancel()
         self.tie_breaker.stop()
         self._snapshots.cancel()
@@ -529,7 +530,8 @@ class Node:
                 return
         name = self.name_of(state.leader)
         self.flight.leader_changed(state)
-        self._leader_waiters.changed()
+        self._leader_change.set()
+        self._leader_change = asyncio.Event()
         if state.leader == NO_NODE:
             # A cluster with only one voter is expected to have no leader for a moment, because this node soon elects
             # itself.

@@ -4,6 +4,4 @@
 - `proposals.py` proposes commands in batches, and ensures that each is applied at most once.
 - `reads.py` handles linearizable reads.
 - `retry_timer.py` decides when to repeat requests, and `deadlines.py` when they expire.
-- `reply.py` passes a result to a function, so that no asyncio task has to wait for it.
-- `leader_waiters.py` lets callers wait for a change of the leader.
 """

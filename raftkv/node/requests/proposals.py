@@ -23,7 +23,7 @@ from itertools import groupby
 from typing import Any
 
 from raftkv.errors import LEADER_CHANGED, TOO_MANY_REQUESTS, Outcome, ResourceExhausted, Unavailable
-from raftkv.node.requests.reply import Reply
+from raftkv.node.requests.deadlines import Reply
 from raftkv.pb import store_pb2
 from raftkv.pb.varint import rare_varint
 from raftkv.raft.types import NodeId, Proposal

@@ -18,7 +18,7 @@ from typing import Any
 from google.protobuf.message import DecodeError, EncodeError
 
 from raftkv.errors import Outcome, RequestError, ResourceExhausted, Unavailable
-from raftkv.node.requests.reply import Reply
+from raftkv.node.requests.deadlines import Reply
 from raftkv.state.machine import Postponed, StateMachine
 
 ROUNDS_IN_FLIGHT_MAX = 1

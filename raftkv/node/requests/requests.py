@@ -25,10 +25,9 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.node.ports import ApplierPort
-from raftkv.node.requests.deadlines import Deadlines
+from raftkv.node.requests.deadlines import Deadlines, Reply
 from raftkv.node.requests.proposals import Proposals, Submission
 from raftkv.node.requests.reads import Read, Reads, run_jobs
-from raftkv.node.requests.reply import Reply
 from raftkv.node.requests.retry_timer import RetryTimer
 from raftkv.raft import ProposalDropped, Raft, ReadState, RoleName
 from raftkv.raft.types import NO_NODE
