@@ -84,7 +84,7 @@ cluster_option = _dir_option("cluster", callback=lambda ctx, _param, directory: 
 )
 @click.pass_context
 def local(ctx: click.Context) -> None:
-    """Start a cluster of real raftkv processes on this machine, break it, and watch it recover.
+    """Start a cluster of real raftkv processes on this host, break it, and watch it recover.
 
     \b
     python cluster/local.py up
@@ -146,8 +146,8 @@ def up(
             raise click.ClickException(f"the cluster in {directory} is running; `status` shows it, `down` ends it")
         if nodes not in (None, len(cluster.names)) or flags or server or gateway or tls or tie_breaker is not None:
             raise click.ClickException(
-                f"{directory} holds a cluster of {len(cluster.names)} nodes, which `up` alone starts again; "
-                "`down` removes it"
+                f"{directory} holds a cluster of {len(cluster.names)} nodes; restart it with `up` and no other flags, "
+                "or delete it with `down`"
             )
     else:
         command = server.split() if server else SERVE
@@ -388,14 +388,14 @@ def down(keep_data: bool, cluster: LocalCluster) -> None:
 
 def _show_and_exit(found: Rolling) -> None:
     click.echo(
-        f"{found.requests + found.load_requests:,} requests with the default deadline, {found.failed.total()} failed; the longest "
+        f"{found.requests + found.load_requests:,} requests with the default timeout, {found.failed.total()} failed; the longest "
         f"time without a write was {found.write_outage_s * 1000:.0f} ms, without a read {found.read_outage_s * 1000:.0f} ms; "
         f"{len(found.lost)} acknowledged writes lost; the history is {found.linearizable}; the nodes "
-        + ("hold the same" if found.holds_the_same else "do not hold the same")
+        + ("have the same data" if found.has_same_data else "have different data")
     )
     for kind, count in found.failed.items():
         click.echo(f"  {count} x {kind}")
-    if not found.holds_the_same:
+    if not found.has_same_data:
         for name, value in found.hashes.items():
             click.echo(f"  {name}: {value}")
     sys.exit(0 if found.ok else 1)

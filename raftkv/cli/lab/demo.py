@@ -18,7 +18,7 @@ from raftkv.extras import import_server
 def demo(plain: bool) -> None:
     """Start three nodes, kill the leader, and count the lost writes.
 
-    Starts a cluster on this machine, writes through the Python client, kills the leader with SIGKILL, shows the outage
+    Starts a cluster on this host, writes through the Python client, kills the leader with SIGKILL, shows the outage
     from the client's view, and checks that every acknowledged write exists. After the demo, a terminal shows a prompt
     at which you can try out the cluster. At the end, all processes are stopped and all files are deleted.
     """

@@ -57,7 +57,9 @@ class Load(click.ParamType):  # type: ignore[type-arg]  # Not generic in older c
         except ValueError:
             rate = 0.0
         if not 0 < rate <= 1_000_000:
-            self.fail(f'"{value}" is no load; allowed: {IDLE}, {HALF}, or writes a second up to 1000000', param, ctx)
+            self.fail(
+                f'"{value}" is not a load; allowed: {IDLE}, {HALF}, or up to 1000000 writes per second', param, ctx
+            )
         return rate
 
 
@@ -68,7 +70,7 @@ class Prefix(click.ParamType):  # type: ignore[type-arg]
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         if not value or len(value.encode()) > 256:
-            self.fail("a prefix has 1 to 256 bytes: the drill deletes everything under it", param, ctx)
+            self.fail("the prefix must have 1 to 256 bytes, because the drill deletes all keys under it", param, ctx)
         return str(value)
 
 
@@ -151,7 +153,7 @@ def drill(
     if report is not None and not report.absolute().parent.is_dir():
         raise Failure(f"--report: there is no directory {report.absolute().parent}", Exit.USAGE)
     if window is not None and every is None:
-        raise Failure("--window: is for drills that come again, with --every", Exit.USAGE)
+        raise Failure("--window requires --every", Exit.USAGE)
     settings = settings_of(ctx)
     as_json |= settings.write_out == "json"
     cluster = _local_cluster(ctx, directory)
@@ -232,7 +234,7 @@ def _chosen(faults: Sequence[str], breaker: Breaker) -> tuple[str, ...]:
         if obstacle is None:
             found.append(fault)
         else:
-            click.echo(f"{fault} is left out: {obstacle}", err=True)
+            click.echo(f"skipping {fault}: {obstacle}", err=True)
     return tuple(found)
 
 

@@ -63,7 +63,7 @@ class Windows(click.ParamType):  # type: ignore[type-arg]
         try:
             return parse_window(value)
         except ValueError:
-            self.fail(f'"{value}" is no window; expected is {EXPECTED}', param, ctx)
+            self.fail(f'"{value}" is not a time window such as {EXPECTED}', param, ctx)
 
 
 def keep_drilling(
@@ -90,7 +90,7 @@ def keep_drilling(
             try:
                 _serve(kv, drill, every_s, window)
             except RequestError as error:
-                _say(f"stands for election again: {error}")
+                _say(f"a request failed, rejoining the election: {error}")
                 time.sleep(LOOK_S)
 
 
@@ -98,9 +98,9 @@ def _serve(kv: Client, drill: Callable[[], int], every_s: float, window: Window 
     """Wait until this process is elected, and run drills while it stays elected."""
     told = 0.0
     with kv.election(ELECTION, ttl=TTL_S) as election:
-        _say("stands for election")
+        _say("waiting to be elected to run the drills")
         election.campaign(socket.gethostname())
-        _say("is elected to drill")
+        _say("elected to run the drills")
         while election.is_leader:
             found = kv.get(KEY)
             last = None if found is None else parse_result(found.value)
@@ -120,7 +120,7 @@ def _drill_once(drill: Callable[[], int]) -> None:
         if drill() == Exit.INTERRUPTED:
             raise KeyboardInterrupt
     except RaftkvError as error:
-        _say(f"no drill: {error}")
+        _say(f"drill postponed: {error}")
         time.sleep(AGAIN_S)
     finally:
         # Restore the signal handler, which the drill has replaced.

@@ -213,7 +213,7 @@ class LocalCluster:
         """Return the URL of a node's port for JSON, health checks and metrics. Raises LabError if it has none."""
         url = self._node(self.state, name).http_url
         if url is None:
-            raise LabError("this cluster has no gateway; start it with one")
+            raise LabError("this cluster has no gateway port; create it with --gateway")
         return url
 
     def peer_url(self, name: str) -> str:
@@ -275,7 +275,7 @@ class LocalCluster:
             if leader is not None and leader != other_than:
                 return leader
             time.sleep(_POLL_S)
-        raise LabError(f"no node leads after {deadline_s:g} s")
+        raise LabError(f"no leader was elected within {deadline_s:g} s")
 
     # Nodes
 
@@ -493,7 +493,9 @@ class LocalCluster:
     def _control(self) -> ProxyControl:
         state = self.state
         if state.proxy is None:
-            raise LabError("this cluster has no proxy between its nodes, so links cannot be cut; start it with one")
+            raise LabError(
+                "this cluster has no proxy between its nodes, so links cannot be cut; create it with --proxy"
+            )
         return ProxyControl(state.proxy.control_port, state.token)
 
     def _reap(self, node: NodeState) -> None:

@@ -40,7 +40,7 @@ def hold_ports(count: int) -> list[socket.socket]:
             held.append(holder)
     for holder in held:
         holder.close()
-    raise LabError(f"no {count} free ports on {LOOPBACK} between {lowest} and {highest}")
+    raise LabError(f"cannot find {count} free ports on {LOOPBACK} between {lowest} and {highest}")
 
 
 def hold_again(ports: Iterable[int]) -> list[socket.socket]:

@@ -45,7 +45,9 @@ def in_words(verdict: Verdict) -> list[str]:
     """Describe in one or two lines whether all acknowledged writes can still be read."""
     unknown = verdict.unknown_applied + verdict.unknown_absent
     lines = (
-        [f"{verdict.unknown_applied:,} of {unknown:,} writes of unknown outcome were applied (both is correct)"]
+        [
+            f"{verdict.unknown_applied:,} of {unknown:,} writes of unknown outcome were applied (either outcome is correct)"
+        ]
         if unknown
         else []
     )

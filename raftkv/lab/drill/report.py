@@ -64,11 +64,11 @@ def as_html(options: Options, target: Target, rounds: Sequence[Round], planned: 
 <title>raftkv drill: {said}</title><style>{STYLE}</style></head><body>
 <h1>raftkv drill: <span class="{_class(passed)}">{said}</span></h1>
 <p>{time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())} · cluster {target.cluster_id:x}: {escape(nodes)} · raftkv {__version__}<br>
-{len(rounds)} of {planned} rounds · at most {options.max_outage_s:g} s without a success · load beside the canary: {load}</p>
+{len(rounds)} of {planned} rounds · maximum outage: {options.max_outage_s:g} s · background load: {load}</p>
 {_table(rounds)}
 {"".join(map(_section, rounds))}
-<p class="soft">An outage is the longest time between two successes, over all clients of the canary, from the fault until after
-healing. Dots are the slowest operation of each 50 ms. Yellow: no write succeeded.
+<p class="soft">An outage is the longest time between two successful operations of the test clients, from the fault until
+after it was healed. Dots are the slowest operation of each 50 ms. Yellow: no write succeeded.
 <span style="color:{COLOURS["writes"]}">writes</span>, <span style="color:{COLOURS["reads"]}">reads</span>.</p>
 </body></html>
 """
@@ -126,7 +126,7 @@ def _section(found: Round) -> str:
     hashes = ", ".join(f"{name} {value}" for name, value in sorted(found.hashes.items())) or "none"
     return f"""
 <h2>{escape(found.fault)}, round {found.number} <span class="{_class(found.ok)}">{"passed" if found.ok else "failed"}</span></h2>
-<p>{escape(FAULTS[found.fault])}. {escape(found.did or "Nothing was done")}; leader: {escape(found.leader_before or "-")} before,
+<p>{escape(FAULTS[found.fault])}. {escape(found.did or "No fault was injected")}; leader: {escape(found.leader_before or "-")} before,
 {escape(found.leader_after or "-")} after. {found.operations:,} operations, {found.unknown} of unknown outcome; errors:
 {escape(errors_in_words(found))}. Hashes: {escape(hashes)}.</p>
 {problems}{lost}{explanation}{picture(found)}"""
@@ -173,4 +173,4 @@ def _outage_s(found: Round) -> float:
 
 def _in_words(found: Round) -> str:
     what = f"no write for {milliseconds(found.write_outage_s)}, no read for {milliseconds(found.read_outage_s)}"
-    return f"{found.fault}, {found.did or 'nothing was done'}: {'; '.join(found.problems) or what}"
+    return f"{found.fault}, {found.did or 'no fault was injected'}: {'; '.join(found.problems) or what}"

@@ -70,11 +70,10 @@ class Rolling:
 
     @property
     def ok(self) -> bool:
-        return not self.failed and not self.lost and self.linearizable == "linearizable" and self.holds_the_same
+        return not self.failed and not self.lost and self.linearizable == "linearizable" and self.has_same_data
 
     @property
-    def holds_the_same(self) -> bool:
-        """Return whether all nodes have the same data."""
+    def has_same_data(self) -> bool:
         return len(set(self.hashes.values())) == 1
 
 

@@ -99,14 +99,14 @@ class Drill:
         obstacles = {fault: self._breaker.obstacle(fault) for fault in self._options.faults}
         found = [f"{fault}: {why}" for fault, why in obstacles.items() if why is not None]
         if found:
-            raise DrillError(f"this fault is not possible here: {'; '.join(found)}")
+            raise DrillError(f"cannot inject this fault: {'; '.join(found)}")
 
     async def _require_empty(self, client: aio.AsyncClient) -> None:
         there = await client.count(prefix=self._options.prefix)
         if there:
             raise DrillError(
-                f"there are {there} keys under the prefix {self._options.prefix!r}, and the drill deletes all of it at its end: "
-                "choose another --prefix, or remove them if an earlier drill has left them"
+                f"there are {there} keys under the prefix {self._options.prefix!r}, which the drill would delete: "
+                "choose another --prefix, or delete them if an earlier drill has left them"
             )
 
     async def _clean(self, client: aio.AsyncClient, lock: DrillLock) -> None:
@@ -119,7 +119,7 @@ class Drill:
         try:
             await keep_result(client, self.rounds, self.planned)
         except RequestError as error:
-            self.left_behind.append(f"the result could not be kept in the cluster: {error}")
+            self.left_behind.append(f"the result could not be saved in the cluster: {error}")
         try:
             await lock.give_back()
         except RequestError as error:

@@ -87,8 +87,8 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None) -> Target:
     target = Target(cluster_id=answer.header.cluster_id, members=by_name, tls=tls, voters=voters)
     if voters < VOTERS_MIN and not _has_tie_breaker(target):
         raise DrillError(
-            f"this cluster has {voters} voting node{'s'[: voters != 1]}: without {VOTERS_MIN} it cannot lose one and go on, "
-            "so there is no failover to drill; with a tie-breaker, two are enough"
+            f"this cluster has {voters} voting node{'s'[: voters != 1]}: a failover needs {VOTERS_MIN} voters, "
+            "or 2 and a tie-breaker"
         )
     return target
 
@@ -130,7 +130,7 @@ def wait_until_redundant(target: Target, *, deadline_s: float) -> None:
     while (voters := _voters(_member_list(list(target.endpoints.values()), target.tls)[0])) < target.voters:
         if time.monotonic() > end:
             raise DrillError(
-                f"{voters} members vote {deadline_s:g} s after the fault was healed, and {target.voters} did before"
+                f"only {voters} of {target.voters} voters are back {deadline_s:g} s after the fault was healed"
             )
         time.sleep(POLL_S)
 

@@ -105,7 +105,7 @@ class Operation:
                 number, str(raw["client"]), float(raw["call"]), returned, raw["op"], raw["args"], raw["result"]
             )
         except (ValueError, KeyError, TypeError) as error:
-            raise HistoryError(f"line {number} is no operation: {error!r}") from error
+            raise HistoryError(f"line {number} is not an operation: {error!r}") from error
         if (operation.returned == UNKNOWN) != operation.unknown:
             raise HistoryError(f"line {number}: return and result must both be set, or both be null")
         if operation.returned < operation.call:
@@ -218,7 +218,9 @@ def _check_values(operations: Sequence[Operation]) -> None:
     for operation in operations:
         for value in values_written(operation.op, operation.args):
             if writers.setdefault(value, operation.number) != operation.number or not isinstance(value, str):
-                raise HistoryError(f"#{writers[value]} and #{operation.number} both write {value!r}: values are unique")
+                raise HistoryError(
+                    f"#{writers[value]} and #{operation.number} both write {value!r}: values must be unique"
+                )
 
 
 def _compact(mapping: Mapping[str, Any]) -> str:

@@ -13,7 +13,7 @@ from tests.cli.conftest import Command
         (["--every", "5s"], '--every: "5s" is not a duration of a minute or more, such as 30d, 2w or 12h'),
         (["--every", "d"], '--every: "d" is not a duration of a minute or more, such as 30d, 2w or 12h'),
         (["--every", "nand"], '--every: "nand" is not a duration of a minute or more, such as 30d, 2w or 12h'),
-        (["--window", "2-4"], '--window: "2-4" is no window; expected is 02:00-04:00, or Sat,Sun 02:00-04:00'),
+        (["--window", "2-4"], '--window: "2-4" is not a time window such as 02:00-04:00, or Sat,Sun 02:00-04:00'),
     ],
 )
 def test_an_invalid_drill_schedule_is_refused_with_the_allowed_values(
@@ -28,4 +28,4 @@ def test_an_invalid_drill_schedule_is_refused_with_the_allowed_values(
 def test_a_drill_window_without_an_interval_is_refused(raftkv: Command) -> None:
     outcome = raftkv("drill", "--window", "02:00-04:00")
 
-    assert (outcome.code, outcome.err) == (2, b"Error: --window: is for drills that come again, with --every\n")
+    assert (outcome.code, outcome.err) == (2, b"Error: --window requires --every\n")

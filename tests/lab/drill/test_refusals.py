@@ -49,7 +49,8 @@ def test_an_invalid_drill_flag_is_refused_with_the_reason(run: Run, arguments: t
 def test_a_drill_refuses_a_cluster_that_does_not_answer(run: Run) -> None:
     done = run("--endpoints", "127.0.0.1:1")
 
-    assert (done.returncode, last_line(done)) == (1, "Error: no node answers: 127.0.0.1:1 cannot be reached")
+    assert done.returncode == 1
+    assert "127.0.0.1:1 cannot be reached" in last_line(done)
 
 
 def test_a_drill_refuses_a_directory_without_a_cluster(run: Run, tmp_path: Path) -> None:
@@ -66,7 +67,7 @@ def test_a_drill_refuses_a_cluster_of_one_node(run: Run, tmp_path: Path) -> None
         done = run("--endpoints", endpoints(one))
 
     assert done.returncode == 1
-    assert "this cluster has 1 voting node: without 3" in last_line(done)
+    assert "1 voting node" in last_line(done)
 
 
 def test_a_drill_refuses_an_etcd_cluster(run: Run, tmp_path: Path) -> None:

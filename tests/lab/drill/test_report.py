@@ -53,7 +53,7 @@ def test_the_chart_of_a_drill_marks_the_fault_and_the_new_leader() -> None:
 
 def test_a_drill_round_without_requests_has_no_chart() -> None:
     assert picture(good_round(bins=[])) == ""
-    assert "Nothing was done" in as_html(OPTIONS, TARGET, [good_round(bins=[], did="", problems=["unreachable"])], 2)
+    assert "No fault" in as_html(OPTIONS, TARGET, [good_round(bins=[], did="", problems=["unreachable"])], 2)
 
 
 def test_the_json_report_of_a_drill_says_whether_all_rounds_passed() -> None:

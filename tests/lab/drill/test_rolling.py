@@ -42,11 +42,12 @@ def test_a_rolling_restart_under_load_fails_no_request(make_cluster: MakeCluster
     )
 
     assert done.returncode == 0, done.stdout + done.stderr
-    found = re.search(r"([\d,]+) requests with the default deadline, (\d+) failed", done.stdout)
+    found = re.search(r"([\d,]+) requests .*, (\d+) failed", done.stdout)
     assert found is not None, done.stdout
     assert int(found[1].replace(",", "")) > 300
     assert found[2] == "0"
-    assert "0 acknowledged writes lost; the history is linearizable; the nodes hold the same" in done.stdout
+    for finding in ("; 0 acknowledged writes lost", "is linearizable", "the same data"):
+        assert finding in done.stdout
     assert all(cluster.pid(name) not in (None, pid) for name, pid in pids.items())
     with raftkv.connect(",".join(cluster.endpoints.values())) as kv:
         assert kv.count(prefix=PREFIX) == 0

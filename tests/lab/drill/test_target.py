@@ -60,7 +60,7 @@ def test_a_drill_refuses_a_cluster_whose_election_does_not_end(
     with pytest.raises(DrillError) as refused:
         require_healthy(TARGET)
 
-    assert str(refused.value) == f"the cluster is not healthy, and a drill would make it worse: {says}"
+    assert str(refused.value).endswith(f": {says}")
 
 
 def test_the_time_that_a_drill_waits_for_an_election_is_configurable(monkeypatch: pytest.MonkeyPatch) -> None:

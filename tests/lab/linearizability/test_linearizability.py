@@ -306,6 +306,6 @@ def test_the_linearizability_command_prints_the_verdict_and_sets_the_exit_status
     assert [result.returncode for result in results] == [0, 1, 1]
     assert results[0].stdout.startswith("LINEARIZABLE: 3 operations")
     assert results[1].stdout.startswith("NOT LINEARIZABLE: 3 operations")
-    assert results[2].stdout.startswith("INVALID HISTORY: line 1 is no operation")
+    assert results[2].stdout.startswith("INVALID HISTORY: line 1 is not an operation")
     assert run_module().returncode == 2
     assert run_module(str(tmp_path / "none")).stderr.endswith("No such file or directory\n")
