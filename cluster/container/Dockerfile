@@ -3,20 +3,20 @@ FROM python:3.14-slim AS build
 WORKDIR /src
 COPY pyproject.toml requirements.lock README.md LICENSE ./
 COPY raftkv raftkv
-# The versions that were tested, without the tools that tested them.
+# Install the pinned versions, without the development tools.
 RUN sed -n 's/^\([a-z][a-z0-9-]*==[^ ;]*\).*/\1/p' requirements.lock > constraints.txt \
     && python -m venv /opt/raftkv \
     && /opt/raftkv/bin/pip install --no-cache-dir --constraint constraints.txt '.[server]'
 
 FROM python:3.14-slim
 COPY --from=build /opt/raftkv /opt/raftkv
-# What starts etcd and asks etcdctl finds raftkv.
+# Scripts that call etcd or etcdctl run raftkv.
 RUN printf '#!/bin/sh\nexec /opt/raftkv/bin/raftkv serve "$@"\n' > /usr/local/bin/etcd \
     && printf '#!/bin/sh\nexec /opt/raftkv/bin/raftkv "$@"\n' > /usr/local/bin/etcdctl \
     && chmod 755 /usr/local/bin/etcd /usr/local/bin/etcdctl \
     && useradd --uid 10001 --no-create-home --shell /usr/sbin/nologin raftkv \
     && install -d -o raftkv -g raftkv -m 700 /var/lib/raftkv
-# As etcd's variables, because ours would outrank those that a user brings along.
+# Defaults use etcd's variables, because RAFTKV_* would override a user's ETCD_*.
 ENV PATH=/opt/raftkv/bin:$PATH \
     PYTHONDONTWRITEBYTECODE=1 \
     ETCD_DATA_DIR=/var/lib/raftkv/data \

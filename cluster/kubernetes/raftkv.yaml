@@ -24,7 +24,7 @@ spec:
     - {name: clients, port: 2379}
     - {name: peers, port: 2380}
 ---
-# Whoever drains machines takes one member at a time.
+# Draining hosts evicts only one member at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -98,12 +98,12 @@ spec:
           ports:
             - {name: clients, containerPort: 2379}
             - {name: peers, containerPort: 2380}
-          # Reading a large state takes its time.
+          # A member with a large database starts slowly.
           startupProbe:
             httpGet: {path: /livez, port: clients}
             periodSeconds: 5
             failureThreshold: 120
-          # Of this member alone: one that waits for the others is not restarted.
+          # Checks only this member, so that it is not restarted while it waits for the others.
           livenessProbe:
             httpGet: {path: /livez, port: clients}
             periodSeconds: 10
