@@ -59,6 +59,7 @@ ALLOWED_ALWAYS: dict[str, set[str]] = {
     "client": {
         "disk",
         "errors",
+        "extras",
         "pb",
         "version",
         "net.client_tls",
@@ -88,6 +89,8 @@ FORBIDDEN_OUTSIDE: dict[str, set[str]] = {
     "raft": {"asyncio", "time", "threading", "socket", "os", "logging", "datetime", "secrets"},
     "net.http2": {"asyncio", "time", "threading", "socket", "ssl", "grpc", "h2", "hpack"},
 }
+IMPORTED_ON_USE = {"grpcio_channel.py": {"grpc"}}
+"""Files that are imported only when a program uses their feature, with what they may import nevertheless."""
 
 
 def source_files() -> list[Path]:
@@ -157,7 +160,7 @@ def test_light_packages_import_no_heavy_dependency(part: str) -> None:
         if owner(path) == part:
             extra = own_imports(path) - {part} - ALLOWED_ALWAYS[part]
             assert not extra, f"{path.name} imports {sorted(extra)}"
-            heavy = outside_imports(path) & FORBIDDEN_OUTSIDE[part]
+            heavy = outside_imports(path) & FORBIDDEN_OUTSIDE[part] - IMPORTED_ON_USE.get(path.name, set())
             assert not heavy, f"{path.name} imports {sorted(heavy)}"
 
 

@@ -8,7 +8,7 @@ import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, Self, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, SupportsIndex, TypeVar, overload
 
 from raftkv.client import bulk, calls
 from raftkv.client.administration import AsyncAdministration
@@ -28,6 +28,7 @@ from raftkv.client.scheduling.semaphore import AsyncSemaphore, SlotQueue, checke
 from raftkv.client.sending import AsyncSender, SendingClient
 from raftkv.client.transacting import AsyncAttempt, commit, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import Login
 from raftkv.client.values import DeleteResult, KeyValue, PutResult, TxnResult
 from raftkv.client.watches.following import AsyncFollow, followed
@@ -35,6 +36,9 @@ from raftkv.client.watches.mirroring import AsyncMirror, Codec, MirrorTask, OnCh
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.net.client_tls import ClientTls
+
+if TYPE_CHECKING:
+    from raftkv.client.transport.grpcio_channel import GrpcioChannels
 
 D = TypeVar("D")
 
@@ -65,9 +69,10 @@ class AsyncClient(AsyncAdministration):
         limits: Limits | None = None,
         tls: ClientTls | None = None,
         login: Login | None = None,
+        channels: GrpcioChannels | None = None,
     ) -> None:
         self.endpoints = endpoints
-        self.sender: AsyncSender = AsyncSender(endpoints, timeout, limits, tls, login)
+        self.sender: AsyncSender = AsyncSender(Access(endpoints, tls, login, channels), timeout, limits)
 
     async def put(
         self,
@@ -786,10 +791,10 @@ class AsyncClient(AsyncAdministration):
         return repr(self.sender)
 
 
-def _again(
-    endpoints: tuple[str, ...], timeout: float, limits: Limits, tls: ClientTls | None, login: Login | None
-) -> AsyncClient:
-    return AsyncClient(endpoints, timeout=timeout, limits=limits, tls=tls, login=login)
+def _again(access: Access, timeout: float, limits: Limits) -> AsyncClient:
+    return AsyncClient(
+        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+    )
 
 
 class AsyncRange(AsyncIterator[KeyValue]):

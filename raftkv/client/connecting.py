@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from raftkv.client.asynchronous import AsyncClient
 from raftkv.client.limits import DEFAULT_TIMEOUT_S, Limits
 from raftkv.client.synchronous import Client
 from raftkv.client.threads.check_monkeypatching import check_threads
-from raftkv.client.transport.login import Login, login_of
-from raftkv.net.client_tls import ClientTls, Pem, tls_of
+from raftkv.client.transport.access import Access
+from raftkv.client.transport.login import login_of
+from raftkv.errors import ConfigError
+from raftkv.net.client_tls import Pem, tls_of
 from raftkv.net.endpoints import parse_endpoints
+
+if TYPE_CHECKING:
+    import grpc
+
+    Channel = grpc.Channel | grpc.aio.Channel
+    Channels = Channel | Sequence[Channel] | Mapping[str, Channel]
 
 
 def connect(
@@ -23,6 +32,7 @@ def connect(
     key: Pem | None = None,
     user: str | None = None,
     password: str | None = None,
+    channels: Channels | None = None,
 ) -> Client:
     """Create a client of a cluster. The client connects when it is first used.
 
@@ -51,13 +61,19 @@ def connect(
         key: the private key of `cert`, without a password, in the same form.
         user: name of the user.
         password: password of the user.
+        channels: grpcio channels to use instead of `endpoints` and certificates, for interceptors, proxies or call
+            credentials. Pass one channel, or one per member as a list or as a dict by name. The names take the place of
+            endpoints; those of a list are "channel 1", "channel 2" and so on. The caller closes the channels, after the
+            client. Such a client works only in the process that created it.
 
     Raises:
-        ConfigError: an endpoint, the timeout, a certificate or a key is invalid, or a user is given without a password.
-            This error is also raised if gevent or eventlet has replaced Python's threads in this process.
+        ConfigError: an endpoint, the timeout, a certificate, a key or a channel is invalid; a user is given without a
+            password; or gevent or eventlet has replaced Python's threads.
     """
-    addresses, tls, login = _access(endpoints, ca_cert, cert, key, user, password)
-    return Client(addresses, timeout=timeout, limits=limits, tls=tls, login=login)
+    access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=False)
+    return Client(
+        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+    )
 
 
 def connect_async(
@@ -70,15 +86,18 @@ def connect_async(
     key: Pem | None = None,
     user: str | None = None,
     password: str | None = None,
+    channels: Channels | None = None,
 ) -> AsyncClient:
-    """Create a client for asyncio. This function has the same arguments as `raftkv.connect`, and raises the same
-    exceptions.
+    """Create a client for asyncio. Arguments and errors are those of `raftkv.connect`; `channels` can also be
+    channels of `grpc.aio`.
 
     The client belongs to the event loop that uses it first. After the event loop is closed, another event loop may use
     the client.
     """
-    addresses, tls, login = _access(endpoints, ca_cert, cert, key, user, password)
-    return AsyncClient(addresses, timeout=timeout, limits=limits, tls=tls, login=login)
+    access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=True)
+    return AsyncClient(
+        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+    )
 
 
 def _access(
@@ -88,9 +107,24 @@ def _access(
     key: Pem | None,
     user: str | None,
     password: str | None,
-) -> tuple[tuple[str, ...], ClientTls | None, Login | None]:
-    """Check the arguments. If no endpoints are given, environment variables replace all missing arguments."""
+    channels: object,
+    *,
+    for_asyncio: bool,
+) -> Access:
+    """Check the arguments. Without endpoints and channels, environment variables replace all missing arguments."""
     check_threads()
-    tls = tls_of(ca_cert, cert, key, with_environment=endpoints is None)
-    login = login_of(user, password, with_environment=endpoints is None)
-    return parse_endpoints(endpoints, tls=tls is not None, refuses_login=endpoints is not None), tls, login
+    login = login_of(user, password, with_environment=endpoints is None and channels is None)
+    if channels is None:
+        tls = tls_of(ca_cert, cert, key, with_environment=endpoints is None)
+        return Access(parse_endpoints(endpoints, tls=tls is not None, refuses_login=endpoints is not None), tls, login)
+    for name, value in {"endpoints": endpoints, "ca_cert": ca_cert, "cert": cert, "key": key}.items():
+        if value is not None:
+            raise ConfigError(f"{name} cannot be combined with channels, which have their own addresses and TLS")
+    try:
+        from raftkv.client.transport.grpcio_channel import GrpcioChannels
+    except ModuleNotFoundError as error:
+        from raftkv.extras import how_to_install
+
+        raise ConfigError(f"channels needs grpcio: {how_to_install('grpc')}") from error
+    given = GrpcioChannels(channels, for_asyncio=for_asyncio)
+    return Access(given.names, login=login, channels=given)

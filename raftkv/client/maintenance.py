@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from os import PathLike
 from pathlib import Path
 from typing import Final
@@ -15,14 +15,12 @@ from raftkv.client.coordination.loop_tasks import outwait
 from raftkv.client.operation import Kind, Operation
 from raftkv.client.sending import SendingClient, blocking
 from raftkv.client.snapshot_file import SnapshotFile, Writable, written_whole
-from raftkv.client.transport.channel import Call
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.login import Login
+from raftkv.client.transport.interface import GrpcCall
 from raftkv.client.transport.outcomes import CallFailed, failure_of
 from raftkv.client.transport.pool import cannot_connect
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
-from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import parse_endpoint
 from raftkv.net.grpc_status import CallEnded
 from raftkv.pb import paths, rpc_pb2
 
@@ -51,7 +49,7 @@ class AsyncMaintenance:
         self._client = client
 
     def __repr__(self) -> str:
-        return f"<raftkv maintenance of {', '.join(self._client.sender.endpoints)}>"
+        return f"<raftkv maintenance of {', '.join(self._client.sender.access.endpoints)}>"
 
     async def alarms(self, *, timeout: float | None = None) -> tuple[Alarm, ...]:
         """Return all active alarms. While a CORRUPT alarm is active, the cluster rejects all writes. While a NOSPACE
@@ -78,9 +76,9 @@ class AsyncMaintenance:
     async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: float | None = None) -> int:
         """See `AsyncClient.snapshot`."""
         sender = self._client.sender
-        seconds, addresses = sender.seconds(timeout), sender.endpoints
+        seconds, access = sender.seconds(timeout), sender.access
         if endpoint is not None:
-            addresses = (parse_endpoint(endpoint, addresses, tls=sender.tls is not None),)
+            access = replace(access, endpoints=(access.address_of(endpoint),))
         has_begun = False
 
         async def save(_engine: object) -> int:
@@ -88,7 +86,7 @@ class AsyncMaintenance:
             if has_begun:  # A second attempt would write the beginning of the snapshot to the file again.
                 raise Cancelled("a fork of this process has interrupted the snapshot")
             has_begun = True
-            return await save_snapshot(addresses, target, seconds, sender.tls, sender.login)
+            return await save_snapshot(access, target, seconds)
 
         return await sender.run(save)
 
@@ -105,7 +103,7 @@ class Maintenance:
     snapshot = blocking(AsyncMaintenance.snapshot)
 
     def __repr__(self) -> str:
-        return f"<raftkv maintenance of {', '.join(self._client.sender.endpoints)}>"
+        return f"<raftkv maintenance of {', '.join(self._client.sender.access.endpoints)}>"
 
 
 def alarms() -> Operation[tuple[Alarm, ...]]:
@@ -128,13 +126,7 @@ def _alarms(response: rpc_pb2.AlarmResponse) -> tuple[Alarm, ...]:
     return tuple(Alarm(member=one.memberID, kind=rpc_pb2.AlarmType.Name(one.alarm)) for one in response.alarms)
 
 
-async def save_snapshot(
-    addresses: Sequence[str],
-    target: Target,
-    timeout_s: float,
-    tls: ClientTls | None = None,
-    login: Login | None = None,
-) -> int:
+async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int:
     """Receive a snapshot from the first address that can be reached, over a separate connection. Returns the size of
     the snapshot in bytes.
 
@@ -148,9 +140,10 @@ async def save_snapshot(
         RequestError: the server rejected the request.
         OSError: the file cannot be written.
     """
+    addresses = access.endpoints
     refusals: dict[str, str] = {}
     for address in addresses:
-        connection = Connection(address, tls, login)
+        connection = Connection(address, access)
         try:
             try:
                 async with asyncio.timeout(timeout_s):
@@ -203,7 +196,7 @@ async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float)
         raise failure_of(error.end).error_of(Outcome.NOT_APPLIED) from None
 
 
-async def _begin(connection: Connection, timeout_s: float) -> tuple[Call, bytes | None]:
+async def _begin(connection: Connection, timeout_s: float) -> tuple[GrpcCall, bytes | None]:
     """Request a snapshot. Returns the call and its first message. If the login token of the client has expired since its
     last request, the function requests a new token.
     """

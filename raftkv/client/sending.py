@@ -29,12 +29,10 @@ from raftkv.client.limits import Limits, checked_timeout
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.runner import Runner
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.client.transport.login import Login
 from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.errors import Cancelled
-from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import parse_endpoint
 from raftkv.pb import rpc_pb2
 
 P = ParamSpec("P")
@@ -63,7 +61,6 @@ class Sender:
     """The base class of `AsyncSender` and `BlockingSender`.
 
     Attributes:
-        endpoints: endpoints of the cluster, in the format that `parse_endpoints` returns.
         timeout: seconds for calls without a timeout of their own.
         home: runs background tasks on the client's event loop.
         expiry: creates the leases of keys with a TTL.
@@ -74,20 +71,10 @@ class Sender:
 
     home: EngineProvider
 
-    def __init__(
-        self,
-        endpoints: tuple[str, ...],
-        timeout: float,
-        limits: Limits | None,
-        tls: ClientTls | None,
-        login: Login | None,
-        home: EngineProvider,
-    ) -> None:
-        self.endpoints = endpoints
+    def __init__(self, access: Access, timeout: float, limits: Limits | None, home: EngineProvider) -> None:
+        self.access = access
         self.timeout = checked_timeout(timeout)
         self.limits = limits or Limits()
-        self.tls = tls
-        self.login = login
         self.expiry: Final = ExpiryLeases(home)
         self.backoff: Final = Backoff()
         self.counters: Final = Counters(self.expiry, self.backoff)
@@ -97,7 +84,7 @@ class Sender:
     @property
     def arguments(self) -> tuple[Any, ...]:
         """The arguments with which another client of the same cluster can be created."""
-        return self.endpoints, self.timeout, self.limits, self.tls, self.login
+        return self.access, self.timeout, self.limits
 
     def seconds(self, timeout: float | None) -> float:
         """Return the time limit of a call in seconds. If `timeout` is None, return the client's default timeout."""
@@ -113,7 +100,7 @@ class Sender:
         """
         if endpoint is None:
             return await self.send(operation, timeout)
-        seconds, address = self.seconds(timeout), parse_endpoint(endpoint, self.endpoints, tls=self.tls is not None)
+        seconds, address = self.seconds(timeout), self.access.address_of(endpoint)
         return await self.run(lambda engine: engine.ask(operation, address, seconds))
 
     def write(
@@ -168,20 +155,13 @@ class Sender:
 class AsyncSender(Sender):
     """Sends requests on the event loop of the caller."""
 
-    def __init__(
-        self,
-        endpoints: tuple[str, ...],
-        timeout: float,
-        limits: Limits | None,
-        tls: ClientTls | None,
-        login: Login | None,
-    ) -> None:
+    def __init__(self, access: Access, timeout: float, limits: Limits | None) -> None:
         self._engine: Engine | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_closed = False
         self._closing: asyncio.Future[None] | None = None
         self.home: AsyncHome = AsyncHome(self.engine)
-        super().__init__(endpoints, timeout, limits, tls, login, self.home)
+        super().__init__(access, timeout, limits, self.home)
 
     def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]:
         return self.engine().perform(operation, self.seconds(timeout))
@@ -213,7 +193,7 @@ class AsyncSender(Sender):
             if self._is_closed:
                 raise closed_error()
             check_threads()  # gevent or eventlet might have replaced Python's threads by now.
-            self._engine = Engine(self.endpoints, self.limits, self.tls, self.login)
+            self._engine = Engine(self.access, self.limits)
             self.home.go_on(self._engine)
         return self._engine
 
@@ -251,23 +231,16 @@ class AsyncSender(Sender):
             self._engine = None
 
     def __repr__(self) -> str:
-        return f"<raftkv async client of {', '.join(self.endpoints)}{' (closed)' if self._is_closed else ''}>"
+        return f"<raftkv async client of {', '.join(self.access.endpoints)}{' (closed)' if self._is_closed else ''}>"
 
 
 class BlockingSender(Sender):
     """Sends requests through a thread with an event loop, and blocks the calling thread until there is a result."""
 
-    def __init__(
-        self,
-        endpoints: tuple[str, ...],
-        timeout: float,
-        limits: Limits | None,
-        tls: ClientTls | None,
-        login: Login | None,
-    ) -> None:
-        self.runner: Final = Runner(endpoints, limits or Limits(), tls, login)
+    def __init__(self, access: Access, timeout: float, limits: Limits | None) -> None:
+        self.runner: Final = Runner(access, limits or Limits())
         self.home = self.runner
-        super().__init__(endpoints, timeout, limits, tls, login, self.runner)
+        super().__init__(access, timeout, limits, self.runner)
 
     async def send(self, operation: Operation[T], timeout: float | None) -> T:
         return self.runner.perform(operation, self.seconds(timeout))

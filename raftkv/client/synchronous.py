@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
@@ -27,6 +27,7 @@ from raftkv.client.scheduling.semaphore import Semaphore, SlotQueue, checked_slo
 from raftkv.client.sending import BlockingSender, SendingClient, blocking, converted, described_by, finished
 from raftkv.client.transacting import AsyncAttempt, AttemptBase, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import Login
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.following import Follow, followed
@@ -34,6 +35,9 @@ from raftkv.client.watches.mirroring import Codec, Mirror, OnChange, OnError, mi
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
 from raftkv.client.watches.watching import Watch
 from raftkv.net.client_tls import ClientTls
+
+if TYPE_CHECKING:
+    from raftkv.client.transport.grpcio_channel import GrpcioChannels
 
 T = TypeVar("T")
 U = TypeVar("U", Watch, Lease, Lock, Election, Mirror)
@@ -108,9 +112,10 @@ class Client:
         limits: Limits | None = None,
         tls: ClientTls | None = None,
         login: Login | None = None,
+        channels: GrpcioChannels | None = None,
     ) -> None:
         self.endpoints = endpoints
-        self.sender = BlockingSender(endpoints, timeout, limits, tls, login)
+        self.sender = BlockingSender(Access(endpoints, tls, login, channels), timeout, limits)
         self._closed = False
 
     put = blocking(AsyncClient.put)
@@ -298,7 +303,7 @@ class Client:
         return user
 
 
-def _again(
-    endpoints: tuple[str, ...], timeout: float, limits: Limits, tls: ClientTls | None, login: Login | None
-) -> Client:
-    return Client(endpoints, timeout=timeout, limits=limits, tls=tls, login=login)
+def _again(access: Access, timeout: float, limits: Limits) -> Client:
+    return Client(
+        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+    )

@@ -5,14 +5,18 @@ from __future__ import annotations
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack
+from typing import Any
 
+import grpc
 import pytest
 import pytest_asyncio
 
 import raftkv
+from raftkv.client.sending import finished
 from raftkv.lab.cluster.ports import hold_ports, port_of
+from raftkv.net.endpoints import parse_endpoints
 from raftkv.pb import store_pb2
-from tests.client.fakes import FakeStore
+from tests.client.fakes import GRPC_OPTIONS, FakeStore
 from tests.server.etcd_process import etcd_in
 from tests.server.process import servers_in
 from tests.support import WAIT_S
@@ -39,6 +43,33 @@ def endpoint(request: pytest.FixtureRequest) -> str:
     """Runs a test on raftkv and on etcd."""
     address: str = request.getfixturevalue("node" if request.param == "raftkv" else "etcd")
     return address
+
+
+@pytest.fixture(params=["own", pytest.param("grpcio", marks=pytest.mark.long)])
+def transport(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Runs a test on both transports. For grpcio, both functions `connect` turn their endpoints into channels."""
+    closing = ExitStack()
+
+    def on_channels(connect: Callable[..., Any], make: Callable[[str], Any]) -> Callable[..., Any]:
+        return lambda endpoints, **options: connect(
+            channels={address: make(address) for address in parse_endpoints(endpoints)}, **options
+        )
+
+    def blocking_channel(address: str) -> grpc.Channel:
+        return closing.enter_context(grpc.insecure_channel(address, GRPC_OPTIONS))
+
+    def asyncio_channel(address: str) -> grpc.aio.Channel:
+        channel = grpc.aio.insecure_channel(address, GRPC_OPTIONS)
+        closing.callback(lambda: finished(channel.close()))
+        return channel
+
+    if request.param == "grpcio":
+        # Tests expect the first endpoint to be used, and its health check can be slow on a busy host.
+        monkeypatch.setattr("raftkv.client.transport.pool.STAGGER_S", 1.0)
+        monkeypatch.setattr(raftkv, "connect", on_channels(raftkv.connect, blocking_channel))
+        monkeypatch.setattr(raftkv.aio, "connect", on_channels(raftkv.aio.connect, asyncio_channel))
+    with closing:
+        yield
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@ from typing import Any
 
 import grpc
 import grpc.aio
+import pytest
 
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import AsyncHome
@@ -18,6 +19,16 @@ from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
 from tests.support import eventually
 
 Hook = Callable[[Any, Any], Awaitable[Any]]
+
+GRPC_OPTIONS = [
+    ("grpc.max_receive_message_length", -1),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 250),
+    ("grpc.use_local_subchannel_pool", 1),  # Otherwise, a channel inherits the backoff of an earlier test.
+    ("grpc.enable_http_proxy", 0),
+]
+own_transport_only = pytest.mark.parametrize("transport", ["own"], indirect=True)
+"""For tests that write HTTP/2 frames themselves, or whose client runs in another process."""
 
 
 class ArrivedBatch:

@@ -18,9 +18,10 @@ from raftkv import Limits, Outcome
 from raftkv.errors import Code
 from raftkv.net.grpc_messages import framed
 from raftkv.pb import mvcc_pb2, rpc_pb2
-from tests.client.fakes import FakeStore, breaking_server, failure
+from tests.client.fakes import FakeStore, breaking_server, failure, own_transport_only
 from tests.support import WAIT_S, eventually, free_port
 
+pytestmark = pytest.mark.usefixtures("transport")
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 LONG_ATTEMPTS = Limits(connect_timeout_s=2 * WAIT_S)
@@ -73,6 +74,7 @@ async def test_a_write_without_any_reachable_endpoint_was_not_applied() -> None:
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+@own_transport_only
 async def test_a_read_is_retried_elsewhere_when_its_connection_breaks(store: FakeStore) -> None:
     store.data[b"cut-me"] = b"v"
     async with (
@@ -354,7 +356,7 @@ async def test_a_timeout_does_not_name_the_error_of_another_call(store: FakeStor
 async def test_a_call_to_one_endpoint_is_never_sent_to_another(new_store: NewStore) -> None:
     first, second = await new_store(), await new_store()
     dead = f"127.0.0.1:{free_port()}"
-    async with raftkv.aio.connect([first.address, second.address]) as kv:
+    async with raftkv.aio.connect([first.address, second.address, dead]) as kv:
         assert (await kv.status(second.address)).version == "fake"
         assert (first.unary, second.unary) == (0, 1)
 
@@ -381,6 +383,7 @@ async def test_a_read_cancelled_by_a_closing_server_is_retried_elsewhere(new_sto
     assert item.text == "v"
 
 
+@own_transport_only
 async def test_an_endpoint_whose_response_still_arrives_is_kept(tmp_path: Path) -> None:
     """On a slow network, the client requests pages that take a second, which is longer than `stall_s`."""
     requests: list[bytes] = []

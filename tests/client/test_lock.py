@@ -18,11 +18,12 @@ from typing import TypeVar
 import pytest
 
 import raftkv
+from tests.client.fakes import own_transport_only
 from tests.client.test_lease import TTL_S, revoke, wait_for_count, wait_until
 from tests.docs.page import ROOT, Page
 from tests.support import MAY_FORK
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = pytest.mark.usefixtures("transport", "patient_leaving")
 WAIT_S = 30.0
 T = TypeVar("T")
 
@@ -286,6 +287,7 @@ signal.raise_signal(signal.SIGINT)
 """
 
 
+@own_transport_only
 def test_an_interrupted_process_releases_its_locks_but_its_child_does_not(
     kv: raftkv.Client, endpoint: str, name: str
 ) -> None:
@@ -324,6 +326,7 @@ with raftkv.connect(sys.argv[1]) as kv:
 """
 
 
+@own_transport_only
 def test_a_thread_that_waits_for_a_lock_gets_it_although_another_forks(node: str) -> None:
     """This runs in a process of its own because gRPC objects of other tests would not survive the fork."""
     command = [sys.executable, *MAY_FORK, "-c", FORKING, node]
@@ -353,6 +356,7 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("program", [HOLDING, HOLDING_WITH_ASYNCIO], ids=["threads", "asyncio"])
+@own_transport_only
 def test_the_example_for_sigterm_in_the_manual_releases_the_lock(node: str, name: str, program: str) -> None:
     (example,) = (block.text for block in Page(ROOT / "docs/python-client.md").blocks if "SIGTERM" in block.text)
     command = [sys.executable, "-c", example + program, node, name]

@@ -15,6 +15,7 @@ import pytest
 import raftkv
 from raftkv.client.maintenance import save_snapshot
 from raftkv.client.snapshot_file import SnapshotFile, written_whole
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.login import Login
 from raftkv.errors import UNKNOWN_LOGIN, Code
@@ -242,6 +243,6 @@ async def test_a_snapshot_replaces_an_expired_login(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(Channel, "connect", connect)
     file, login = io.BytesIO(), Login("ann", "secret", token="old")
 
-    size = await save_snapshot(["10.0.0.1:2379"], file, WAIT_S, login=login)
+    size = await save_snapshot(Access(("10.0.0.1:2379",), login=login), file, WAIT_S)
 
     assert (size, login.token) == (len(file.getvalue()), "new")

@@ -24,6 +24,7 @@ from raftkv.client.coordination.lease_validity import now as validity_clock
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.threads import runner as client_runner
 from raftkv.client.threads.runner import Runner
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch, Watch
@@ -67,7 +68,7 @@ def test_waiting_calls_continue_after_a_fork(waiting: Callable[[Runner], Any]) -
     """Without this, a lock, election or watch awaited in one thread is cancelled when another thread forks, and its key
     blocks the queue.
     """
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     ended: list[BaseException] = []
 
     def wait() -> None:
@@ -104,7 +105,7 @@ def test_waiting_calls_continue_after_a_fork(waiting: Callable[[Runner], Any]) -
 
 
 def test_a_watch_closed_while_it_starts_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     watch = Watch(runner, cursor(revision=1), 60)
     run = runner.run
 
@@ -122,7 +123,7 @@ def test_a_watch_closed_while_it_starts_ends(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_calls_repeated_after_a_fork_end_when_the_client_is_closed() -> None:
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     began = threading.Event()
     ended: list[BaseException] = []
 
@@ -150,7 +151,7 @@ def test_an_interrupt_at_any_line_of_a_call_leaves_no_coroutine_and_no_lock() ->
     """A signal between two lines of `run` could leave a coroutine that is never awaited, which Python reports on
     stderr, or a lock that is never released.
     """
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     under_way: set[int] = set()
 
     async def work(number: int) -> int:
@@ -202,7 +203,7 @@ def test_an_interrupt_at_any_line_of_a_call_leaves_no_coroutine_and_no_lock() ->
 
 
 def test_a_client_interrupted_during_its_start_can_start_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     start, may_run = threading.Thread.start, threading.Event()
     late: list[threading.Thread] = []
 
@@ -231,7 +232,7 @@ def test_a_client_interrupted_during_its_start_can_start_again(monkeypatch: pyte
 
 def test_tasks_that_restart_after_a_fork_can_send_requests() -> None:
     """For example, a lease that was revoked during the fork sends its request then."""
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     usable: list[bool] = []
 
     class Sending:
@@ -258,7 +259,7 @@ def test_tasks_that_restart_after_a_fork_can_send_requests() -> None:
 
 async def test_a_write_interrupted_before_it_was_queued_is_never_sent(store: FakeStore) -> None:
     """The next call must work."""
-    runner = Runner([store.address], raftkv.Limits())
+    runner = Runner(Access((store.address,)), raftkv.Limits())
 
     async def loop_of(_: Engine) -> asyncio.AbstractEventLoop:
         return asyncio.get_running_loop()
@@ -293,7 +294,7 @@ def signal_that_wakes_nobody() -> None:
 
 def wait_for_an_answer() -> bool:
     """Whether the wait was interrupted before the answer arrived."""
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     given_up = threading.Event()
 
     async def work(_: Engine) -> None:
@@ -398,7 +399,7 @@ def test_a_fork_while_a_client_looks_up_a_host_name_does_not_hang() -> None:
 
 
 def test_a_client_can_be_garbage_collected_on_a_thread_that_a_fork_waits_for() -> None:
-    runner = Runner([f"127.0.0.1:{free_port()}"], raftkv.Limits())
+    runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
 
     async def collect_at_the_end() -> None:
         try:

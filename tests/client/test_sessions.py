@@ -16,6 +16,7 @@ from tests.client.fakes import FakeStore, failure
 from tests.client.test_failover import too_late_with
 from tests.support import eventually
 
+pytestmark = pytest.mark.usefixtures("transport")
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 

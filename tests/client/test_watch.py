@@ -13,10 +13,12 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
+from tests.client.fakes import own_transport_only
 from tests.client.test_lease import wait_until
 from tests.client.watch_failovers import follow_through_kills
 from tests.server.process import Servers, servers_in
 
+pytestmark = pytest.mark.usefixtures("transport")
 WATCHES = "etcd_debugging_mvcc_watcher_total "
 KILLS = 3
 """`python -m tests.client.watch_failovers --kills 100` runs more."""
@@ -165,6 +167,7 @@ with raftkv.connect(sys.argv[1]) as kv, kv.watch("forked") as events:
 """
 
 
+@own_transport_only
 def test_a_watch_continues_in_parent_and_child_after_a_fork(node: str) -> None:
     """This runs in a process of its own because gRPC objects of other tests would not survive the fork."""
     done = subprocess.run(

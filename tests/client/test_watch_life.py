@@ -12,6 +12,7 @@ from raftkv import Limits
 from tests.client.fakes import FakeStore
 from tests.support import WAIT_S, eventually
 
+pytestmark = pytest.mark.usefixtures("transport")
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 

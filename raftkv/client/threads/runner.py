@@ -25,10 +25,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.check_monkeypatching import check_threads
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.client.transport.login import Login
 from raftkv.errors import Cancelled, Outcome
-from raftkv.net.client_tls import ClientTls
 
 if TYPE_CHECKING:
     from raftkv.client.coordination.loop_tasks import LoopTask
@@ -39,6 +38,7 @@ PARK_S: Final = 1.0
 """Maximum time for which a fork waits for calls in flight. If a call takes longer than this time, its outcome is
 unknown.
 """
+_FORKED: Final = "grpcio channels do not survive a fork; create new channels and a new client in the child process"
 
 
 class LoopCall(Generic[T]):
@@ -150,12 +150,9 @@ class Runner:
     length of the queue is limited, because each thread has only a limited number of operations in flight.
     """
 
-    def __init__(
-        self, addresses: Sequence[str], limits: Limits, tls: ClientTls | None = None, login: Login | None = None
-    ) -> None:
-        self._addresses = addresses
-        self._tls = tls
-        self._login = login
+    def __init__(self, access: Access, limits: Limits) -> None:
+        self._access = access
+        self._created_in = os.getpid()
         self._limits = limits
         self._lock = threading.RLock()
         """This lock protects all attributes below, and is held during a fork. The lock is reentrant, because garbage
@@ -341,6 +338,9 @@ class Runner:
         if self._closed:
             raise closed_error()
         if self._thread is None:
+            if self._access.channels is not None and os.getpid() != self._created_in:
+                self._cannot_begin = True
+                raise Cancelled(_FORKED, outcome=Outcome.NOT_APPLIED)
             check_threads()  # gevent or eventlet might have replaced Python's threads by now.
             beginning = LoopStart()
             self._cannot_begin = False
@@ -393,7 +393,7 @@ class Runner:
 
     async def _serve(self, beginning: LoopStart) -> None:
         stop = asyncio.Event()
-        engine = Engine(self._addresses, self._limits, self._tls, self._login)
+        engine = Engine(self._access, self._limits)
         beginning.tell(engine, stop)
         await stop.wait()
         if not beginning.is_given_up:

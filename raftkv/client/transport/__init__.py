@@ -24,5 +24,6 @@ breaks, the client tries the other endpoints at once. If the endpoint sends noth
 waiting, the client sends new operations to another endpoint. If an operation still waits for a response and can be
 repeated safely, the client sends the operation to the new endpoint, too (`pool.py`).
 
-**Connections** use HTTP/2 on the event loop (`raftkv.net.http2`, `channel.py`).
+**Connections** use HTTP/2 on the event loop (`raftkv.net.http2`, `channel.py`), or the program's grpcio channels
+(`grpcio_channel.py`). `interface.py` has what the two have in common.
 """

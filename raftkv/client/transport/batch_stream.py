@@ -24,7 +24,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from raftkv.client.transport.channel import Call
+from raftkv.client.transport.interface import GrpcCall
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, failure_of, unreadable
 from raftkv.errors import Code, Outcome
 from raftkv.net.grpc_status import End
@@ -47,7 +47,7 @@ class BatchStream:
         address: address of the server, for error messages.
     """
 
-    def __init__(self, call: Call, address: str) -> None:
+    def __init__(self, call: GrpcCall, address: str) -> None:
         self._call = call
         self._address = address
         self._loop = asyncio.get_running_loop()

@@ -53,10 +53,7 @@ _ONE_PLACE: Final = re.compile(r"[0-9.]+|.*:.*|localhost")
 
 
 class Call(Stream):
-    """One gRPC call.
-
-    The caller waits for messages (`read`), or gets each message as it arrives (`listen`). If the
-    caller reads messages more slowly than they arrive, flow control makes the server wait.
+    """A `GrpcCall` on one HTTP/2 stream.
 
     Attributes:
         end: how the call ended; None while it is open.
@@ -92,17 +89,9 @@ class Call(Stream):
     def listen(
         self, on_message: Callable[[bytes], None], on_end: Callable[[End], None], on_room: Callable[[], None]
     ) -> None:
-        """Call `on_message` for each message, `on_end` when the call has ended, and `on_room` when the connection can
-        send more data. Call this method before the first message can arrive.
-        """
         self._on_message, self._on_end, self._on_room = on_message, on_end, on_room
 
     async def read(self) -> bytes | None:
-        """Wait for the next message, and return it; None after the last message.
-
-        Raises:
-            CallEnded: the call failed.
-        """
         while not self._read:
             if self.end is not None:
                 if self.end.code is Code.OK:
@@ -119,21 +108,17 @@ class Call(Stream):
 
     @property
     def has_room(self) -> bool:
-        """Whether the connection can send more data at once, without storing the data in a buffer."""
         return self.unsent is None
 
     def say(self, message: bytes) -> None:
-        """Send a message, unless the call has ended."""
         self.carrier.send(self, framed(message))
         self._channel.flush()
 
     def finish(self) -> None:
-        """Send no more messages."""
         self.carrier.end(self, None)
         self._channel.flush()
 
     def cancel(self) -> None:
-        """Cancel the call."""
         if self.end is None:
             self._end(End(Code.CANCELLED, "the client cancelled the call"), ErrorCode.CANCEL)
 
@@ -198,11 +183,10 @@ class Call(Stream):
 
 
 class Channel(asyncio.Protocol):
-    """One connection. When a connection has ended, its object is never used again.
+    """A `GrpcChannel` on one HTTP/2 connection.
 
     Attributes:
-        trouble: reason why the connection has ended.
-        answered_at: `time.monotonic()` at which data of a response has last arrived.
+        trouble: why the connection has ended.
     """
 
     def __init__(self, authority: str, *, is_secure: bool) -> None:
@@ -254,21 +238,17 @@ class Channel(asyncio.Protocol):
 
     @property
     def is_open(self) -> bool:
-        """Whether the server accepts new calls on this connection."""
         return self._is_open and not self._carrier.is_going_away
 
     @property
     def is_gone(self) -> bool:
-        """Whether the connection and all its calls have ended."""
         return self._gone.done()
 
     @property
     def has_room(self) -> bool:
-        """Whether a new call can begin on this connection now. Servers limit the number of calls on one connection."""
         return self._is_open and self._carrier.may_ask
 
     def begin(self, path: str, *, metadata: Sequence[tuple[str, str]] = (), timeout: float | None = None) -> Call:
-        """Begin a call. Only call `begin` while the connection has room for another call."""
         call = self._begin(path, metadata, timeout)
         self.flush()
         return call
@@ -297,14 +277,6 @@ class Channel(asyncio.Protocol):
         metadata: Sequence[tuple[str, str]] = (),
         is_stream: bool = False,
     ) -> bytes:
-        """Make a call with one request and one response.
-
-        With `is_stream`, the server can send several responses, which are joined because protobuf parses joined
-        messages as one message.
-
-        Raises:
-            CallEnded: there is no response.
-        """
         call = self._begin(path, metadata, timeout)
         timer = self._loop.call_later(timeout, call.expire)
         try:
@@ -325,7 +297,6 @@ class Channel(asyncio.Protocol):
             call.cancel()
 
     async def close(self) -> None:
-        """Close the connection, and cancel its calls. This method can be called several times."""
         self.trouble = "the client closed the connection"
         self._is_open = False
         if hasattr(self, "_transport"):

@@ -20,12 +20,12 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from raftkv.client.operation import Kind
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
-from raftkv.client.transport.channel import Call, Channel
+from raftkv.client.transport.interface import GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
 from raftkv.client.transport.outcomes import CallFailed, failure_of, unreadable
 from raftkv.errors import Code, Outcome
-from raftkv.net.client_tls import ClientTls
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.pb import paths, store_pb2
 
@@ -53,7 +53,7 @@ class Connection:
         retired: whether the connection accepts no new calls and is closed after the last response.
     """
 
-    def __init__(self, address: str, tls: ClientTls | None = None, login: Login | None = None) -> None:
+    def __init__(self, address: str, access: Access) -> None:
         self.address = address
         self.refusal = ""
         self.batches: bool | None = None
@@ -61,8 +61,8 @@ class Connection:
         self.batches_in_flight = 0
         self.unary_calls_in_flight = 0
         self.retired = False
-        self._tls = tls
-        self._channels: list[Channel] = []
+        self._access = access
+        self._channels: list[GrpcChannel] = []
         """All channels to the server. The connection to the server counts as open as long as the first channel in this
         list is open.
         """
@@ -72,7 +72,7 @@ class Connection:
         self._streams: set[BatchStream] = set()
         self._lacking: set[Kind] = set()
         """Kinds of requests for which the server does not implement an RPC."""
-        self._login = login
+        login = self._login = access.login
         self._token: str | None = login.token if login else ""
         self._token_since = 0.0
         self._shared_token: str | None = None
@@ -98,7 +98,7 @@ class Connection:
     async def connect(self) -> bool:
         """Connect. Returns False if the server refused the connection. The caller must limit the time to connect."""
         try:
-            self._channels.append(await Channel.connect(self.address, self._tls))
+            self._channels.append(await self._access.dial(self.address))
         except NotConnected as error:
             self.refusal = str(error)
             return False
@@ -203,7 +203,7 @@ class Connection:
     def _metadata(self) -> tuple[tuple[str, str], ...]:
         return (("token", self._token),) if self._token else ()
 
-    async def stream(self, path: str, *, metadata: Sequence[tuple[str, str]] = ()) -> Call:
+    async def stream(self, path: str, *, metadata: Sequence[tuple[str, str]] = ()) -> GrpcCall:
         """Begin a call with streams of encoded messages in both directions.
 
         Raises:
@@ -212,7 +212,7 @@ class Connection:
         channel = self._free_channel() or await self._another_channel()
         return channel.begin(path, metadata=(*metadata, *self._metadata()))
 
-    async def responses(self, path: str, request: bytes) -> Call:
+    async def responses(self, path: str, request: bytes) -> GrpcCall:
         """Begin a call with one request and a stream of responses, all encoded.
 
         Raises:
@@ -240,7 +240,7 @@ class Connection:
         except DecodeError as error:
             raise CallFailed(unreadable(self.address, error)) from error
 
-    def _free_channel(self) -> Channel | None:
+    def _free_channel(self) -> GrpcChannel | None:
         """Return a channel on which a call can begin now; None if no channel accepts another call.
 
         Raises:
@@ -250,7 +250,7 @@ class Connection:
             raise CallFailed(failure_of(_GONE))
         return next((channel for channel in self._channels if channel.has_room), None)
 
-    async def _another_channel(self) -> Channel:
+    async def _another_channel(self) -> GrpcChannel:
         """Return a channel that has room for another call. If all existing channels are full, open a new channel. The
         caller must begin a call on the returned channel at once.
 
@@ -262,7 +262,7 @@ class Connection:
             if channel is None:
                 try:
                     async with asyncio.timeout(_CONNECT_S):
-                        channel = await Channel.connect(self.address, self._tls)
+                        channel = await self._access.dial(self.address)
                 except (NotConnected, TimeoutError):
                     raise CallFailed(failure_of(_FULL)) from None
                 self._channels = [one for one in self._channels if not one.is_gone] + [channel]

@@ -26,8 +26,8 @@ from typing import Any, Final, TypeVar
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.limits import Limits
 from raftkv.client.operation import OPEN_SESSION, Operation, batch_request
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.login import Login
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, too_late
 from raftkv.client.transport.pool import Pool, ask_one
@@ -45,7 +45,6 @@ from raftkv.errors import (
     Unreachable,
     Unserved,
 )
-from raftkv.net.client_tls import ClientTls
 from raftkv.pb import store_pb2
 
 T = TypeVar("T")
@@ -72,12 +71,10 @@ _SESSION_OPEN_S: Final = 5.0
 class Engine:
     """Sends the operations of one client. An engine belongs to the event loop on which it was created."""
 
-    def __init__(
-        self, addresses: Sequence[str], limits: Limits, tls: ClientTls | None = None, login: Login | None = None
-    ) -> None:
+    def __init__(self, access: Access, limits: Limits) -> None:
         self._limits = limits
         self._loop = asyncio.get_running_loop()
-        self._pool = Pool(addresses, connect_timeout_s=limits.connect_timeout_s, tls=tls, login=login)
+        self._pool = Pool(access, connect_timeout_s=limits.connect_timeout_s)
         self._queue = OperationQueue(operations_max=limits.queue_operations_max, bytes_max=limits.queue_bytes_max)
         self._watch_pool: WatchPool | None = None
         self._session: Session | None = None

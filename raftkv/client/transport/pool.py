@@ -17,11 +17,10 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftkv.client.operation import Operation, T
+from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.login import Login
 from raftkv.client.transport.outcomes import CallFailed, too_late
 from raftkv.errors import Outcome, Unavailable
-from raftkv.net.client_tls import ClientTls
 
 log = logging.getLogger("raftkv.client")
 # Without this handler, Python prints warnings in programs that do not configure logging.
@@ -39,19 +38,11 @@ class Pool:
         current: the connection in use; None before `connect`, and after the connection was lost.
     """
 
-    def __init__(
-        self,
-        addresses: Sequence[str],
-        *,
-        connect_timeout_s: float,
-        tls: ClientTls | None = None,
-        login: Login | None = None,
-    ) -> None:
-        self.addresses = tuple(addresses)
+    def __init__(self, access: Access, *, connect_timeout_s: float) -> None:
+        self.addresses = access.endpoints
         self.current: Connection | None = None
         self._connect_timeout_s = connect_timeout_s
-        self._tls = tls
-        self._login = login
+        self._access = access
         self._refusals: dict[str, str] = {}
         self._next = 0
         self._open: set[Connection] = set()
@@ -64,7 +55,7 @@ class Pool:
 
     def another(self) -> Pool:
         """Return a pool for the same endpoints with its own connections."""
-        return Pool(self.addresses, connect_timeout_s=self._connect_timeout_s, tls=self._tls, login=self._login)
+        return Pool(self._access, connect_timeout_s=self._connect_timeout_s)
 
     def drop(self, connection: Connection) -> None:
         """Mark a connection as failed, so that new calls do not use it. The next attempt to connect begins with the
@@ -109,7 +100,7 @@ class Pool:
         """Create a `Connection` object, which the caller must then connect to its endpoint. The pool closes the
         connection when the connection is retired and has no calls in flight, or when the pool itself is closed.
         """
-        connection = Connection(address, self._tls, self._login)
+        connection = Connection(address, self._access)
         self._open.add(connection)
         return connection
 

@@ -17,8 +17,8 @@ from typing import Final, Protocol
 
 from google.protobuf.message import DecodeError
 
-from raftkv.client.transport.channel import Call
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.interface import GrpcCall
 from raftkv.errors import Code
 from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
@@ -94,7 +94,7 @@ class WatchStream:
     """
 
     def __init__(
-        self, connection: Connection, call: Call, on_end: Callable[[WatchStream, bool], None], *, is_shared: bool
+        self, connection: Connection, call: GrpcCall, on_end: Callable[[WatchStream, bool], None], *, is_shared: bool
     ) -> None:
         self.connection = connection
         self.began = time.monotonic()

@@ -1,0 +1,77 @@
+"""What the client needs from gRPC. `channel.py` implements it with raftkv's own HTTP/2, and `grpcio_channel.py` with a
+channel of grpcio. Messages are encoded, and everything runs on the client's event loop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from raftkv.net.grpc_status import End
+
+Metadata = Sequence[tuple[str, str]]
+
+
+class GrpcCall(Protocol):
+    """A call with a stream of messages in each direction. Its owner uses either `listen` or `read`."""
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another message would be sent at once, instead of waiting in a buffer."""
+
+    def listen(
+        self, on_message: Callable[[bytes], None], on_end: Callable[[End], None], on_room: Callable[[], None]
+    ) -> None:
+        """Report each message, the end of the call, and when there is room again. Call this before the next `await`."""
+
+    async def read(self) -> bytes | None:
+        """Return the next message; None after the last. Flow control makes the server wait for a slow reader.
+
+        Raises:
+            CallEnded: the call failed.
+        """
+
+    def say(self, message: bytes) -> None:
+        """Send a message, unless the call has ended."""
+
+    def finish(self) -> None:
+        """Send no more messages."""
+
+    def cancel(self) -> None:
+        """End the call, unless it has ended."""
+
+
+class GrpcChannel(Protocol):
+    """The calls to one server. It is never used again after its connection has ended."""
+
+    answered_at: float
+    """`time.monotonic()` at which data of a response last arrived."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the server accepts new calls."""
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the channel and all its calls have ended."""
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another call can begin now. Servers limit the number of calls on one connection."""
+
+    def begin(self, path: str, *, metadata: Metadata = ()) -> GrpcCall:
+        """Begin a call. The channel must have room."""
+
+    async def ask(
+        self, path: str, message: bytes, timeout: float, *, metadata: Metadata = (), is_stream: bool = False
+    ) -> bytes:
+        """Make a call with one request, and return its response.
+
+        With `is_stream`, the server can send several responses. They are joined, which protobuf parses as one message.
+
+        Raises:
+            CallEnded: there is no response.
+        """
+
+    async def close(self) -> None:
+        """Cancel all calls, and begin no more. Can be called several times."""
