@@ -7,13 +7,13 @@ from __future__ import annotations
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, overload
 
 from raftkv.client import bulk, calls
 from raftkv.client.administration import AsyncAdministration
 from raftkv.client.bulk import Rows
 from raftkv.client.calls import Key, Old, Sort, Value
+from raftkv.client.closing import AsyncClosing
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.electing import AsyncElection
 from raftkv.client.coordination.leasing import AsyncLease
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 D = TypeVar("D")
 
 
-class AsyncClient(AsyncAdministration):
+class AsyncClient(AsyncAdministration, AsyncClosing):
     """A client for one cluster, which any number of tasks on one event loop can share. Create it with
     `raftkv.aio.connect`.
 
@@ -770,14 +770,6 @@ class AsyncClient(AsyncAdministration):
         """
         await self.sender.close()
 
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
     def __del__(self) -> None:
         sender = getattr(self, "sender", None)  # If `__init__` has failed, there is no `sender`.
         if sender is not None and sender.is_unclosed:
@@ -815,9 +807,6 @@ class AsyncRange(AsyncIterator[KeyValue]):
 
     def __repr__(self) -> str:
         return f"<raftkv range{f' at revision {self.revision}' if self.revision else ', nothing read yet'}: use `async for`>"
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> KeyValue:
         while True:

@@ -13,8 +13,9 @@ from typing import Final
 
 from raftkv.client.coordination.loop_tasks import outwait
 from raftkv.client.operation import Kind, Operation
-from raftkv.client.sending import SendingClient, blocking
+from raftkv.client.sending import SendingClient
 from raftkv.client.snapshot_file import SnapshotFile, Writable, written_whole
+from raftkv.client.threads.forwarding import blocking
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import GrpcCall

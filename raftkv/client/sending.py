@@ -12,12 +12,10 @@ calling thread, without an event loop.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import threading
 import time
 from collections.abc import Callable, Coroutine, Generator
-from functools import update_wrapper
-from typing import Any, Concatenate, Final, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar
+from typing import Any, Final, Generic, Protocol, SupportsIndex, TypeVar
 from weakref import WeakValueDictionary
 
 from raftkv.client import calls
@@ -35,8 +33,6 @@ from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.errors import Cancelled
 from raftkv.pb import rpc_pb2
 
-P = ParamSpec("P")
-S = TypeVar("S")
 T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
@@ -276,61 +272,3 @@ def take_error(task: asyncio.Future[Any]) -> None:
     """Mark the exception of a task as retrieved, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()
-
-
-def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
-    """Convert a coroutine method to a method that blocks the calling thread until there is a result. The method must
-    belong to an object that sends its requests through a `BlockingSender`.
-    """
-
-    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        try:
-            coroutine = method(self, *args, **kwargs)
-        except TypeError as error:  # Wrong arguments. Remove `Async` from the class name in the error text.
-            raise TypeError(str(error).replace("Async", "", 1)) from None
-        return finished(coroutine)
-
-    update_wrapper(call, method)
-    return described_by(method)(call)
-
-
-def converted(method: Callable[Concatenate[Any, P], S], convert: Callable[[S], T]) -> Callable[Concatenate[Any, P], T]:
-    """Return a method for the blocking client, which calls `method` of the asynchronous client and passes its result to
-    `convert`. `method` must be a plain method, not a coroutine function.
-    """
-
-    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return convert(method(self, *args, **kwargs))
-
-    update_wrapper(call, method)
-    return described_by(method)(call)
-
-
-def finished(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that never suspends, and return its result."""
-    try:
-        coroutine.send(None)
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    coroutine.close()
-    raise AssertionError(f"{coroutine!r} has suspended a thread that has no event loop")
-
-
-async def settled(result: Any) -> Any:
-    """Return the result of a method of the blocking or the asynchronous client. If the method is asynchronous, its
-    result is awaited first.
-    """
-    return await result if inspect.isawaitable(result) else result
-
-
-def described_by(method: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
-    """Copy the docstring of an asynchronous method to the method of the blocking client, without `await` and `async` in
-    the examples.
-    """
-
-    def describe(own: Callable[P, T]) -> Callable[P, T]:
-        own.__doc__ = (method.__doc__ or "").replace("await ", "").replace("async ", "")
-        return own
-
-    return describe

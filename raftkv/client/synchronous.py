@@ -7,12 +7,12 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
 from raftkv.client.calls import Key, Value
+from raftkv.client.closing import Closing
 from raftkv.client.coordination.electing import Election
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.locking import Lock
@@ -24,7 +24,8 @@ from raftkv.client.scheduling.jobs import JobQueue
 from raftkv.client.scheduling.leading import leading
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import Semaphore, SlotQueue, checked_slots
-from raftkv.client.sending import BlockingSender, SendingClient, blocking, converted, described_by, finished
+from raftkv.client.sending import BlockingSender, SendingClient
+from raftkv.client.threads.forwarding import blocking, converted, described_by, finished, forwarded
 from raftkv.client.transacting import AsyncAttempt, AttemptBase, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
 from raftkv.client.transport.access import Access
@@ -47,24 +48,16 @@ class Range(Iterator[KeyValue]):
     """The result of `Client.range`."""
 
     def __init__(self, pages: AsyncRange) -> None:
-        self._pages = pages
+        self._inner = pages
 
-    @property
-    def revision(self) -> int:
-        """Revision at which all keys of the range are read; 0 until the first page was read, unless the caller has
-        requested a revision.
-        """
-        return self._pages.revision
+    revision: Final[int] = forwarded(AsyncRange.revision)
 
     def __repr__(self) -> str:
-        return repr(self._pages).replace("use `async for`", "iterate over it")
-
-    def __iter__(self) -> Self:
-        return self
+        return repr(self._inner).replace("use `async for`", "iterate over it")
 
     def __next__(self) -> KeyValue:
         try:
-            return finished(self._pages.__anext__())
+            return finished(self._inner.__anext__())
         except StopAsyncIteration:
             raise StopIteration from None
 
@@ -88,7 +81,7 @@ class Attempt(AttemptBase):
     require = blocking(AsyncAttempt.require)
 
 
-class Client:
+class Client(Closing):
     """A client for one cluster, which any number of threads can share. Create it with `raftkv.connect`.
 
     Every request has a `timeout` in seconds, and raises the exceptions of `raftkv.errors`. If a write fails, the
@@ -273,14 +266,6 @@ class Client:
     def close(self) -> None:
         self._closed = True
         self.sender.runner.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
 
     def __del__(self) -> None:
         if not self._closed:

@@ -16,7 +16,8 @@ from typing import Any, Final, SupportsIndex, TypeVar
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.counters import number_in, put_of, unchanged
-from raftkv.client.sending import Sender, settled
+from raftkv.client.sending import Sender
+from raftkv.client.threads.forwarding import settled
 from raftkv.client.transaction import OPERATIONS, TxnBuilder
 from raftkv.client.values import IncrementResult, KeyValue, RangeResult, TxnResult
 from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, Outcome

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.client.limits import DEFAULT_TIMEOUT_S
 from raftkv.client.synchronous import Client
+from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.login import Login
 from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
@@ -450,36 +451,8 @@ _starting = threading.Lock()
 """Lock that is held while this process has the file `start.lock` open, so that no fork happens in this time. A forked
 child process would inherit an open `start.lock`, and keep it locked.
 """
-_fork_lock = threading.Lock()
-"""Lock that is held during a fork, because two threads that fork at the same time would both change `_parked`."""
-_parked: list[Supervisor] = []
-
-
-def _before_fork() -> None:
-    _fork_lock.acquire()
-    _parked[:] = [one for one in list(_supervisors) if one.is_watching]
-    for supervisor in _parked:
-        supervisor.park()
-    _starting.acquire()
-
-
-def _after_fork_in_parent() -> None:
-    _starting.release()
-    try:
-        for supervisor in _parked:
-            supervisor.resume()
-    finally:
-        _fork_lock.release()
-
-
-def _after_fork_in_child() -> None:
-    _starting.release()
-    try:
-        for supervisor in _parked:
-            supervisor.resume_in_child()
-    finally:
-        _fork_lock.release()
-
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
+    os.register_at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
+# Registered second, so that it runs first: a thread must be able to take `_starting` until it has ended.
+park_during_forks(lambda: [one for one in list(_supervisors) if one.is_watching])

@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 import raftkv
-from raftkv.client.sending import finished
+from raftkv.client.threads.forwarding import finished
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.pb import store_pb2

@@ -8,12 +8,12 @@ import asyncio
 import math
 import threading
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
-from types import TracebackType
-from typing import Self
+from collections.abc import Callable
+from typing import Final, Self
 
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.cancelling import is_cancelled
+from raftkv.client.closing import AsyncFeed, Feed
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import in_a_thread
@@ -21,7 +21,7 @@ from raftkv.client.coordination.local_turn import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.queue_member import AsyncQueueMember
 from raftkv.client.coordination.queue_member_sync import QueueMember
-from raftkv.client.sending import described_by
+from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
@@ -120,7 +120,7 @@ class AsyncElection(AsyncQueueMember):
         return f"<raftkv election {self.name!r}{' (we lead)' if self.is_leader else ''}>"
 
 
-class AsyncObservation(AsyncIterator[KeyValue]):
+class AsyncObservation(AsyncFeed[KeyValue]):
     """An iterator over the successive leaders of an election. Each leader is returned as its key and value. Create it
     with `AsyncElection.observe`.
     """
@@ -136,23 +136,9 @@ class AsyncObservation(AsyncIterator[KeyValue]):
         self._given = (b"", 0)
         """Key and revision of the value that was returned last."""
         self._pending: deque[KeyValue] = deque()
-        self._closed = False
 
     def __repr__(self) -> str:
         return f"<raftkv observation of {self._queue.prefix!r}{' (closed)' if self._closed else ''}>"
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> KeyValue:
-        if self._closed:
-            raise StopAsyncIteration
-        try:
-            return await self.next()
-        except Cancelled:
-            if self._closed:
-                raise StopAsyncIteration from None
-            raise
 
     async def next(self, *, timeout: float | None = None) -> KeyValue:
         """Wait for the next leader, or for a new value of the current leader. The first call of `next` returns the
@@ -240,14 +226,6 @@ class AsyncObservation(AsyncIterator[KeyValue]):
             self._asking.cancel()
         await self._stop_watching()
 
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
 
 def _closed_error() -> Cancelled:
     return Cancelled("the observation is closed", outcome=Outcome.NOT_APPLIED)
@@ -268,10 +246,7 @@ class Election(QueueMember[AsyncElection]):
         told = in_a_thread(on_lost, self)
         super().__init__(runner, AsyncElection(runner, name, ttl, timeout=timeout, on_lost=told))
 
-    @property
-    def is_leader(self) -> bool:
-        """Whether this candidate leads, as far as this client knows. Sends no request."""
-        return self._inner.is_leader
+    is_leader: Final[bool] = forwarded(AsyncElection.is_leader)
 
     @described_by(AsyncElection.campaign)
     def campaign(self, value: Value, *, timeout: float | None = None) -> None:
@@ -286,13 +261,8 @@ class Election(QueueMember[AsyncElection]):
     def proclaim(self, value: Value) -> None:
         self._runner.run(lambda _: self._inner.proclaim(value))
 
-    @described_by(AsyncElection.resign)
-    def resign(self) -> None:
-        self._runner.run_anew(lambda _: self._inner.resign())
-
-    def leader(self) -> KeyValue | None:
-        """Return the leader's key with its value; None if there is no leader."""
-        return self._runner.run_anew(lambda _: self._inner.leader())
+    resign = on_loop(AsyncElection.resign)
+    leader = on_loop(AsyncElection.leader)
 
     def observe(self) -> Observation:
         """Iterate over the current leader, every later leader, and every new value that a leader sets."""
@@ -305,7 +275,7 @@ class Election(QueueMember[AsyncElection]):
         return self
 
 
-class Observation(Iterator[KeyValue]):
+class Observation(Feed[KeyValue]):
     """An iterator over the successive leaders of an election. Each leader is returned as its key and value. Create it
     with `Election.observe`.
     """
@@ -315,38 +285,14 @@ class Observation(Iterator[KeyValue]):
 
     def __init__(self, runner: Runner, observation: AsyncObservation) -> None:
         self._runner = runner
-        self._observation = observation
-        self._closed = False
+        self._inner = observation
 
     def __repr__(self) -> str:
-        return repr(self._observation)
+        return repr(self._inner)
 
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> KeyValue:
-        if self._closed:
-            raise StopIteration
-        try:
-            return self.next()
-        except Cancelled:
-            if self._closed:
-                raise StopIteration from None
-            raise
-
-    @described_by(AsyncObservation.next)
-    def next(self, *, timeout: float | None = None) -> KeyValue:
-        return self._runner.run_anew(lambda _: self._observation.next(timeout=timeout))
+    next = on_loop(AsyncObservation.next)
 
     def close(self) -> None:
         """Stop observing. After `close`, iterations over this object end. This method can be called several times."""
         self._closed = True
-        self._runner.run_if_open(lambda _: self._observation.close())
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
+        self._runner.run_if_open(lambda _: self._inner.close())

@@ -11,8 +11,8 @@ from typing import Any, Final, Self
 from raftkv.client.coordination.lease_validity import LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.operation import SIGNALS_S
-from raftkv.client.sending import described_by
 from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
 from raftkv.client.threads.runner import Runner
 
 _GRAIN_S: Final = 0.001
@@ -68,56 +68,36 @@ class Lease:
         """Arguments are those of `AsyncLease`."""
         told = in_a_thread(on_lost, self)
         self._runner = runner
-        self._lease = AsyncLease(
+        self._inner = AsyncLease(
             runner, ttl, timeout=timeout, on_lost=told, renew=renew, goes_with_client=goes_with_client
         )
-        self.lost = LeaseLostEvent(lambda: self._lease.validity)
-        runner.run_anew(lambda _: self._lease.start())
+        self.lost = LeaseLostEvent(lambda: self._inner.validity)
+        runner.run_anew(lambda _: self._inner.start())
 
-    @property
-    def id(self) -> int:
-        """The lease's ID. Most tools show lease IDs in hexadecimal."""
-        return self._lease.id
-
-    @property
-    def ttl(self) -> int:
-        """The TTL in seconds that the servers have granted, which might be longer than the requested TTL."""
-        return self._lease.ttl
+    id: Final[int] = forwarded(AsyncLease.id)
+    ttl: Final[int] = forwarded(AsyncLease.ttl)
 
     @property
     def inner(self) -> AsyncLease:
         """The `AsyncLease` that this object uses. If this object is passed to a lock as its lease, the lock uses the
         same `AsyncLease`.
         """
-        return self._lease
+        return self._inner
 
+    @described_by(AsyncLease.remaining)
     def remaining(self) -> float:
-        """Return the seconds for which the lease is certainly valid if no further renewal succeeds. Sends no request."""
-        return self._lease.remaining()
+        return self._inner.remaining()
 
+    @described_by(AsyncLease.require)
     def require(self) -> None:
-        """Raise an error unless the lease is still valid by this host's clock.
+        self._inner.require()
 
-        Raises:
-            LeaseLost: the lease is not valid any more.
-        """
-        self._lease.require()
+    keys = on_loop(AsyncLease.keys)
+    revoke = on_loop(AsyncLease.revoke)
 
-    def keys(self, *, timeout: float | None = None) -> tuple[bytes, ...]:
-        """Return the keys attached to the lease."""
-        return self._runner.run_anew(lambda _: self._lease.keys(timeout=timeout))
-
-    @described_by(AsyncLease.revoke)
-    def revoke(self, *, timeout: float | None = None) -> None:
-        self._runner.run_anew(lambda _: self._lease.revoke(timeout=timeout))
-
+    @described_by(AsyncLease.__index__)
     def __index__(self) -> int:
-        """Allow `put(..., lease=lease)`.
-
-        Raises:
-            LeaseLost: the lease is lost.
-        """
-        return self._lease.__index__()
+        return self._inner.__index__()
 
     def __enter__(self) -> Self:
         return self
@@ -126,12 +106,12 @@ class Lease:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if not self._runner.is_closed:
-            self._runner.run_anew(lambda _: self._lease.release())
+            self._runner.run_anew(lambda _: self._inner.release())
 
     __reduce__ = stays_here
 
     def __repr__(self) -> str:
-        return repr(self._lease)
+        return repr(self._inner)
 
 
 def in_a_thread(callback: Callable[[Any], object] | None, subject: object) -> Callable[[object], object] | None:

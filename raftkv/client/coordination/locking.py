@@ -14,7 +14,7 @@ from raftkv.client.coordination.local_turn import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.queue_member import AsyncQueueMember
 from raftkv.client.coordination.queue_member_sync import QueueMember
-from raftkv.client.sending import described_by
+from raftkv.client.threads.forwarding import forwarded, on_loop
 from raftkv.client.threads.runner import Runner
 from raftkv.errors import ConfigError, DeadlineExceeded, Outcome
 
@@ -121,10 +121,7 @@ class Lock(QueueMember[AsyncLock]):
         inner = AsyncLock(runner, name, ttl, timeout=timeout, wait=wait, lease=lends, on_lost=told, queue=queue)
         super().__init__(runner, inner)
 
-    @property
-    def is_held(self) -> bool:
-        """Whether the lock is held, as far as this client knows. Sends no request."""
-        return self._inner.is_held
+    is_held: Final[bool] = forwarded(AsyncLock.is_held)
 
     def acquire(self, blocking: bool | None = None, timeout: float | None = None) -> bool:
         """Wait until this thread, or with asyncio this task, holds the lock.
@@ -152,9 +149,7 @@ class Lock(QueueMember[AsyncLock]):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
         return self._stand(lambda: self._inner.acquire_for(caller, blocking, timeout))
 
-    @described_by(AsyncLock.release)
-    def release(self) -> None:
-        self._runner.run_anew(lambda _: self._inner.release())
+    release = on_loop(AsyncLock.release)
 
     def __enter__(self) -> Self:
         self.acquire()

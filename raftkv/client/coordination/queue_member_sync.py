@@ -8,11 +8,12 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.queue_member import AsyncQueueMember
 from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.forwarding import described_by, forwarded
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import Condition
 from raftkv.errors import RequestError
@@ -39,29 +40,12 @@ class QueueMember(Generic[Inner]):
         self._inner = inner
         self.lost = LeaseLostEvent(lambda: inner.hold)
 
-    @property
-    def key(self) -> bytes:
-        """This member's key in the queue."""
-        return self._inner.key
+    key: Final[bytes] = forwarded(AsyncQueueMember.key)
+    fencing_token: Final[int] = forwarded(AsyncQueueMember.fencing_token)
+    fence: Final[Condition] = forwarded(AsyncQueueMember.fence)
 
-    @property
-    def fencing_token(self) -> int:
-        """The create revision of this member's key. Every later owner has a greater token. The fencing token is still
-        available after the lock or election is lost.
-        """
-        return self._inner.fencing_token
-
-    @property
-    def fence(self) -> Condition:
-        """A condition for transactions that holds while this member is the owner."""
-        return self._inner.fence
-
+    @described_by(AsyncQueueMember.require)
     def require(self) -> None:
-        """Raise an error unless the ownership is still valid, as far as this client knows.
-
-        Raises:
-            LeaseLost: the ownership is not valid any more.
-        """
         self._inner.require()
 
     def _stand(self, standing: Callable[[], Coroutine[Any, Any, T]]) -> T:

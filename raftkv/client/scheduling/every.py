@@ -28,11 +28,11 @@ from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
-from types import TracebackType
-from typing import Any, Final, Literal, Protocol, Self, get_args
+from typing import Any, Final, Literal, Protocol, get_args
 
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
+from raftkv.client.closing import AsyncClosing, Closing
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.loop_tasks import repeated
@@ -40,7 +40,8 @@ from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, ret
 from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text
 from raftkv.client.scheduling.running import RunInProgress, check_function, check_result, ending_forked_children
-from raftkv.client.sending import BlockingSender, SendingClient, blocking, described_by, finished, settled
+from raftkv.client.sending import BlockingSender, SendingClient
+from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
@@ -361,7 +362,7 @@ class PeriodicJob:
         return f"<raftkv schedule {self.name!r}{' (closed)' if self._is_closed else ''}>"
 
 
-class AsyncSchedule(PeriodicJob):
+class AsyncSchedule(PeriodicJob, AsyncClosing):
     """A periodic job that runs as a task. Create it with `AsyncClient.every`."""
 
     def __init__(self, client: LockingClient, period: Period, job: Callable[[AsyncRun], Any], **options: Any) -> None:
@@ -410,16 +411,8 @@ class AsyncSchedule(PeriodicJob):
         if self._task is not asyncio.current_task():
             await asyncio.wait((self._task,))
 
-    async def __aenter__(self) -> Self:
-        return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
-
-class Schedule(PeriodicJob):
+class Schedule(PeriodicJob, Closing):
     """A periodic job that runs on a thread. Create it with `Client.every`."""
 
     def __init__(self, client: LockingClient, period: Period, job: Callable[[Run], Any], **options: Any) -> None:
@@ -453,14 +446,6 @@ class Schedule(PeriodicJob):
         finished(self._end())
         if self._thread is not threading.current_thread():
             self._thread.join()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
 
 
 def _id_of(name: str, state: RunState) -> str:

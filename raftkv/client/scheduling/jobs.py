@@ -18,7 +18,8 @@ from raftkv.client.coordination.loop_tasks import to_its_end
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
 from raftkv.client.scheduling.job_store import Claimed, JobStore, new_job_id
 from raftkv.client.scheduling.worker import Worker
-from raftkv.client.sending import SendingClient, blocking, described_by, finished
+from raftkv.client.sending import SendingClient
+from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnOperation
 from raftkv.client.values import KeyValue, RangeResult

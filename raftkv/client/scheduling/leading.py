@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, contextmanager
 from raftkv.client.calls import Value
 from raftkv.client.coordination.electing import AsyncElection, Election
 from raftkv.client.coordination.ownership import Ownership
-from raftkv.client.sending import finished, settled
+from raftkv.client.threads.forwarding import finished, settled
 from raftkv.errors import DeadlineExceeded, LeaseLost, Unavailable
 
 log = logging.getLogger("raftkv.client")

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import concurrent.futures.thread  # noqa: F401 - see `_before_fork`
+import concurrent.futures.thread  # noqa: F401 - see `park_during_forks` below
 import contextlib
 import os
 import threading
@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.check_monkeypatching import check_threads
+from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.errors import Cancelled, Outcome
@@ -427,42 +428,12 @@ class Runner:
 
 
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
-_fork_lock = threading.Lock()
-_parked: list[Runner] = []
-
-
-def _before_fork() -> None:
-    """Park all runners. While `Runner.park` runs, the client can still need a thread pool to look up host names. The
-    module `concurrent.futures.thread` locks all thread pools before a fork, so Python must call `_before_fork` earlier.
-    Before a fork, Python calls the functions registered with `os.register_at_fork` in reverse order. This module
-    therefore registers `_before_fork` after the import of `concurrent.futures.thread`.
-    """
-    _fork_lock.acquire()
-    _parked[:] = list(_runners)
-    for runner in _parked:
-        runner.park()
-
-
-def _after_fork_in_parent() -> None:
-    for runner in _parked:
-        runner.resume()
-    _parked.clear()
-    _fork_lock.release()
-
-
-def _after_fork_in_child() -> None:
-    global _fork_lock
-    _fork_lock = threading.Lock()
-    for runner in _parked:
-        runner.resume_in_child()
-    _parked.clear()
+# Parking can still need a thread pool to look up host names, and `concurrent.futures.thread` locks all pools before a
+# fork. That module is imported above, so that its hook runs after this one.
+park_during_forks(lambda: list(_runners))
 
 
 @atexit.register
 def _close_all() -> None:
     for runner in list(_runners):
         runner.close()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)

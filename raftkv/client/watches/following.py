@@ -6,22 +6,21 @@ snapshot at revision N ─► watch after N ─► … history was compacted ─
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Protocol, Self
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, Protocol
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
+from raftkv.client.closing import AsyncFeed, Closing
 from raftkv.client.limits import checked_patience
 from raftkv.client.pages import Pages
-from raftkv.client.sending import SendingClient, described_by, finished, take_error
+from raftkv.client.sending import SendingClient, take_error
+from raftkv.client.threads.forwarding import described_by, finished, forwarded, settled
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchEvent
+from raftkv.client.watches.watching import AsyncWatch, Watch
 from raftkv.errors import Cancelled, Compacted, ConfigError, DeadlineExceeded, Outcome
-
-if TYPE_CHECKING:
-    from raftkv.client.watches.watching import AsyncWatch, Watch
 
 Found = tuple[int, list[KeyValue]]
 """The revision of the read, and all keys at this revision."""
@@ -34,7 +33,7 @@ class FollowingClient(SendingClient, Protocol):
     def watch(self) -> Callable[..., Any]: ...
 
 
-class AsyncFollow(AsyncIterator[WatchBatch]):
+class AsyncFollow(AsyncFeed[WatchBatch]):
     """The result of `AsyncClient.follow`. Only one task may use this object at a time, but any task may call `close`."""
 
     def __init__(self, client: FollowingClient, where: dict[str, Any], revision: int, timeout: float) -> None:
@@ -43,8 +42,8 @@ class AsyncFollow(AsyncIterator[WatchBatch]):
         self._timeout = timeout
         self._followed = FollowedState(revision)
         self._reading = StateReading(where, timeout)
-        self._watch: AsyncWatch | _BlockingWatch | None = None
-        self._closed = False
+        self._watch: AsyncWatch | Watch | None = None
+        """Blocks if the client does. `Follow` then runs these coroutines in the calling thread."""
 
     @property
     def state(self) -> dict[bytes, KeyValue]:
@@ -78,7 +77,7 @@ class AsyncFollow(AsyncIterator[WatchBatch]):
                     return batch
             assert self._watch is not None
             try:
-                return self._followed.take(await self._watch.next(timeout=timeout))
+                return self._followed.take(await settled(self._watch.next(timeout=timeout)))
             except Compacted:
                 self._watch = None
                 self._followed.is_lost = True
@@ -87,7 +86,7 @@ class AsyncFollow(AsyncIterator[WatchBatch]):
         """Stop following. After `close`, iterations over this object end. This method can be called several times."""
         self._closed = True
         if self._watch is not None:
-            await self._watch.close()
+            await settled(self._watch.close())
 
     async def _read(self, timeout: float | None) -> WatchBatch | None:
         state = self._followed
@@ -102,75 +101,24 @@ class AsyncFollow(AsyncIterator[WatchBatch]):
             except Compacted:
                 state.is_lost = True
         batch = state.begin(revision, items)
-        self._watch = self._begin_watch(**_watched(self._where), revision=state.revision + 1, timeout=self._timeout)
+        self._watch = self._client.watch(**_watched(self._where), revision=state.revision + 1, timeout=self._timeout)
         return batch
 
-    def _begin_watch(self, **arguments: Any) -> AsyncWatch | _BlockingWatch:
-        watch: AsyncWatch = self._client.watch(**arguments)
-        return watch
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> WatchBatch:
-        try:
-            return await self.next()
-        except Cancelled:
-            if self._closed:
-                raise StopAsyncIteration from None
-            raise
+    def _has_unread(self) -> bool:
+        return True  # `next` returns what its watch has received, and then raises Cancelled.
 
     def __repr__(self) -> str:
         return f"<raftkv follow of {_text(self._where)}: {len(self.state)} keys at revision {self.revision}>"
 
 
-class _BlockingWatch:
-    """A watch of the blocking client, with the methods that `AsyncFollow` awaits."""
-
-    def __init__(self, watch: Watch) -> None:
-        self._watch = watch
-
-    async def next(self, *, timeout: float | None) -> WatchBatch:
-        return self._watch.next(timeout=timeout)
-
-    async def close(self) -> None:
-        self._watch.close()
-
-
-class _FollowInThread(AsyncFollow):
-    """Implements the method `Client.follow` of the blocking client with the code of `AsyncFollow`. Every `await` in the
-    methods of `_FollowInThread` blocks the calling thread instead of suspending the coroutine.
-    """
-
-    def _begin_watch(self, **arguments: Any) -> _BlockingWatch:
-        return _BlockingWatch(self._client.watch(**arguments))
-
-
-class Follow(Iterator[WatchBatch]):
+class Follow(Closing, Iterator[WatchBatch]):
     """The result of `Client.follow`. Only one thread may use this object at a time, but any thread may call `close`."""
 
     def __init__(self, client: FollowingClient, where: dict[str, Any], revision: int, timeout: float) -> None:
-        self._inner = _FollowInThread(client, where, revision, timeout)
+        self._inner = AsyncFollow(client, where, revision, timeout)
 
-    @property
-    def state(self) -> dict[bytes, KeyValue]:
-        """All keys that this object follows, including the changes in the last returned batch. Do not change this
-        dictionary.
-        """
-        return self._inner.state
-
-    @property
-    def revision(self) -> int:
-        """Revision of the last batch. To continue after this batch later, pass the revision to `follow(revision=…)`."""
-        return self._inner.revision
+    state: Final[dict[bytes, KeyValue]] = forwarded(AsyncFollow.state)
+    revision: Final[int] = forwarded(AsyncFollow.revision)
 
     @described_by(AsyncFollow.next)
     def next(self, *, timeout: float | None = None) -> WatchBatch:
@@ -179,17 +127,6 @@ class Follow(Iterator[WatchBatch]):
     @described_by(AsyncFollow.close)
     def close(self) -> None:
         finished(self._inner.close())
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-    def __iter__(self) -> Self:
-        return self
 
     def __next__(self) -> WatchBatch:
         try:

@@ -15,14 +15,15 @@ import json
 import logging
 import weakref
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from types import TracebackType
-from typing import Any, Final, Literal, Self, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from raftkv.client.calls import Key, range_request, to_bytes
+from raftkv.client.closing import AsyncClosing, Closing
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.limits import checked_patience
 from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages
+from raftkv.client.threads.forwarding import described_by
 from raftkv.client.threads.ordered_calls import OrderedCalls
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
@@ -304,7 +305,7 @@ class _MirrorValues(Mapping[str, Any]):
         return f"<raftkv mirror of {self._task.prefix!r}: {len(self)} keys at revision {self.revision}>"
 
 
-class AsyncMirror(_MirrorValues):
+class AsyncMirror(_MirrorValues, AsyncClosing):
     """A read-only dictionary that the client keeps up to date. Create it with `AsyncClient.mirror`."""
 
     async def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:
@@ -325,16 +326,8 @@ class AsyncMirror(_MirrorValues):
         """Stop updating the values. The mirror keeps the last values that it has received."""
         self._task.stop()
 
-    async def __aenter__(self) -> Self:
-        return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
-
-class Mirror(_MirrorValues):
+class Mirror(_MirrorValues, Closing):
     """A read-only dictionary that the client keeps up to date. Create it with `Client.mirror`. The callbacks of a
     mirror run one after the other, on a separate thread.
     """
@@ -346,8 +339,8 @@ class Mirror(_MirrorValues):
         super().__init__(task)
         self._runner = runner
 
+    @described_by(AsyncMirror.wait)
     def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:
-        """Wait for a change, like `AsyncMirror.wait`."""
         return self._runner.run_anew(lambda _: self._task.wait(revision, timeout))
 
     def close(self) -> None:
@@ -357,14 +350,6 @@ class Mirror(_MirrorValues):
             self._task.stop()
 
         self._runner.run_if_open(stop)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
 
 
 def mirror_in_thread(

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from types import TracebackType
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, Self, TypeVar
 
 from raftkv.client import calls
+from raftkv.client.closing import AsyncFeed, Feed
 from raftkv.client.limits import checked_patience
-from raftkv.client.sending import described_by
 from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.forwarding import described_by
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
@@ -27,13 +27,15 @@ BEGINNING_S: Final = 1.0
 """Maximum time for which the call of `Client.watch` waits for a server."""
 
 
-class AsyncWatch(AsyncIterator[WatchBatch]):
+class AsyncWatch(AsyncFeed[WatchBatch]):
     """A watch. Create it with `AsyncClient.watch`. Iterates over batches, one for each revision.
 
     The beginning of the `async with` block, or the first call of `next`, waits until a server has accepted the watch.
     After a failure, the watch continues at another server. The watch ends when it is closed or garbage-collected, or
     when a compaction has deleted changes that it has not received.
     """
+
+    _loop: asyncio.AbstractEventLoop | None = None
 
     def __init__(
         self,
@@ -58,8 +60,6 @@ class AsyncWatch(AsyncIterator[WatchBatch]):
         self._timeout = timeout
         self._given_revision: int = 0 if earlier is None else earlier._given_revision
         self._task: WatchTask = WatchTask(cursor, WatchBuffer() if earlier is None else earlier._task.buffer, made_at)
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._closed = False
 
     @property
     def revision(self) -> int:
@@ -152,26 +152,11 @@ class AsyncWatch(AsyncIterator[WatchBatch]):
             raise
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> WatchBatch:
-        if self._closed and not self._task.buffer:
-            raise StopAsyncIteration
-        try:
-            return await self.next()
-        except Cancelled:
-            if self._closed:
-                raise StopAsyncIteration from None
-            raise
+    def _has_unread(self) -> bool:
+        return bool(self._task.buffer)
 
     def __del__(self) -> None:
-        if not getattr(self, "_closed", True) and self._loop is not None:
+        if not self._closed and self._loop is not None:
             with contextlib.suppress(RuntimeError):  # The event loop is closed, and the task has ended with it.
                 self._loop.call_soon_threadsafe(self._task.cancel)  # `__del__` can run on any thread.
 
@@ -192,7 +177,7 @@ class AsyncWatch(AsyncIterator[WatchBatch]):
         return batch
 
 
-class Watch(Iterator[WatchBatch]):
+class Watch(Feed[WatchBatch]):
     """A watch. Create it with `Client.watch`. Only one thread may use this object at a time, but any thread may call
     `close`. The object uses an `AsyncWatch` on the client's event loop. After a fork, the watch continues on the new
     event loop with a new `AsyncWatch`.
@@ -210,7 +195,6 @@ class Watch(Iterator[WatchBatch]):
         self._given_revision = 0
         self._engine: Engine | None = None
         self._watch: AsyncWatch | None = None
-        self._closed = False
         if not cursor.knows_beginning:
             with contextlib.suppress(RequestError):  # The `with` block of the watch raises the same error later.
                 runner.run_anew(self._see_beginning)
@@ -244,14 +228,12 @@ class Watch(Iterator[WatchBatch]):
         self._given_revision = max(self._given_revision, batch.revision)
         return batch
 
+    @described_by(AsyncWatch.request_progress)
     def request_progress(self) -> None:
-        """Request the current revision of the server. If the watch was created with `progress=True`, `next` returns the
-        server's response to this request as a batch without events.
-        """
         self._run(AsyncWatch.request_progress)
 
+    @described_by(AsyncWatch.close)
     def close(self) -> None:
-        """Close the watch. After `close`, iterations over this object end. This method can be called several times."""
         if not self._closed:
             self._closed = True
             self._runner.run_if_open(lambda engine: self._close(engine))
@@ -270,31 +252,16 @@ class Watch(Iterator[WatchBatch]):
             raise
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
     __reduce__ = stays_here
 
     def __repr__(self) -> str:
         return f"<raftkv watch of {self._cursor.subject}{' (closed)' if self._closed else ''}>"
 
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> WatchBatch:
-        if self._closed and not self._batches:
-            raise StopIteration
-        try:
-            return self.next()
-        except Cancelled:
-            if self._closed:
-                raise StopIteration from None
-            raise
+    def _has_unread(self) -> bool:
+        return bool(self._batches)
 
     def _run(self, work: Callable[[AsyncWatch], Coroutine[Any, Any, T]]) -> T:
-        async def on_loop(engine: Engine) -> T:
+        async def with_watch(engine: Engine) -> T:
             # The method `_close` runs on the same event loop as this function, so the two never run at the same time.
             # If `_close` has already run, this function raises an error. If `_close` runs later, it also closes the
             # watch that this function has created.
@@ -304,7 +271,7 @@ class Watch(Iterator[WatchBatch]):
 
         while True:
             try:
-                return self._runner.run(on_loop)
+                return self._runner.run(with_watch)
             except Cancelled:
                 # If a fork has ended the event loop during this call, repeat the call on the new event loop.
                 if self._closed or not self._runner.goes_on_after([self._engine]):
