@@ -8,14 +8,11 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from raftkv.errors import Outcome
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.varint import rare_varint, varint
-
-if TYPE_CHECKING:
-    from raftkv.client.transport.session import Session
 
 T = TypeVar("T")
 
@@ -166,6 +163,16 @@ class ThreadWaiter:
         return self._result
 
 
+class Numbering(Protocol):
+    """What an operation needs from its session (`transport/session.py`)."""
+
+    tag: bytes
+
+    @property
+    def settled_below(self) -> int: ...
+    def used(self) -> None: ...
+
+
 class Operation(Generic[T]):
     """One caller's operation.
 
@@ -207,7 +214,7 @@ class Operation(Generic[T]):
         self.alone = alone or not kind.tag
         self.deadline = 0.0
         self.waiter: Waiter
-        self.session: Session | None = None
+        self.session: Numbering | None = None
         self.sequence = 0
         self.moves = 0
         self.was_sent = False
@@ -246,7 +253,7 @@ def batch_request(operations: Iterable[Operation[Any]]) -> bytes:
     session, in the session's first write.
     """
     parts: list[bytes] = []
-    last: Session | None = None
+    last: Numbering | None = None
     for operation in operations:
         request, session = operation.request, operation.session
         numbering = b""

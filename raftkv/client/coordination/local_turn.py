@@ -14,11 +14,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from raftkv.client.coordination.key_queue import QueueEntry
-    from raftkv.client.coordination.queue_member import AsyncQueueMember
+from typing import Any, Final, Protocol
 
 LOOK_S: Final = 0.5
 """Interval at which waiting callers check whether the thread that holds the lock has ended, because threads end without
@@ -41,6 +37,12 @@ def this_task() -> Caller:
     return task
 
 
+class TurnTaker(Protocol):
+    """A lock or an election."""
+
+    def is_in_hands_of(self, caller: Caller) -> bool: ...
+
+
 class LocalTurn:
     """Lets one thread or task at a time use a shared object, such as a lock. Call the methods of a `LocalTurn` only on
     the client's event loop.
@@ -56,8 +58,8 @@ class LocalTurn:
 
     def __init__(self) -> None:
         self.number = 0
-        self.left_behind: asyncio.Future[tuple[QueueEntry, bytes]] | None = None
-        self.member: Callable[[], AsyncQueueMember | None] = lambda: None
+        self.left_behind: asyncio.Future[Any] | None = None
+        self.member: Callable[[], TurnTaker | None] = lambda: None
         # The reference to the task is weak, because a finished task would otherwise stay in memory together with its
         # result.
         self._holder: weakref.ref[Caller] | None = None

@@ -6,16 +6,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine
 from raftkv.errors import LeaseLost, RequestError
-
-if TYPE_CHECKING:
-    from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 
 WATCH_AFTER_S: Final = 0.25
 """After a client has taken a lock, it waits this number of seconds before it begins to watch the key of the lock. Most

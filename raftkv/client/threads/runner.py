@@ -20,8 +20,9 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import CancelledError
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
+from raftkv.client.coordination.loop_tasks import LoopTask
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.check_monkeypatching import check_threads
@@ -29,9 +30,6 @@ from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.errors import Cancelled, Outcome
-
-if TYPE_CHECKING:
-    from raftkv.client.coordination.loop_tasks import LoopTask
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from raftkv.client.operation import STATUS
 from raftkv.client.transport.connection import Connection
@@ -21,9 +21,6 @@ from raftkv.client.transport.pool import Pool
 from raftkv.client.watches.watch_stream import WatchStream
 from raftkv.errors import Code, Outcome
 from raftkv.pb import paths
-
-if TYPE_CHECKING:
-    from raftkv.client.watches.watch_task import WatchTask
 
 REQUIRE_LEADER: Final = (("hasleader", "true"),)
 """A server that has no leader ends a stream that was opened with this header. The watches then continue at another
@@ -42,13 +39,19 @@ LIFE_S: Final = 2.0
 _LOGIN_S: Final = 5.0
 
 
+class OpenWatch(Protocol):
+    """A watch that ends with the pool (`watch_task.py`)."""
+
+    async def close(self) -> None: ...
+
+
 class WatchPool:
     """Connections for the watches of one client on one event loop."""
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
         self._connecting = asyncio.Lock()
-        self._watches: set[WatchTask] = set()
+        self._watches: set[OpenWatch] = set()
         self._streams: set[WatchStream] = set()
         self._shared: WatchStream | None = None
         """The shared stream to which the client adds new watches."""
@@ -131,7 +134,7 @@ class WatchPool:
         for stream in [stream for stream in self._streams if stream.connection.address == address]:
             stream.abandon("does not answer")
 
-    def add(self, watch: WatchTask) -> None:
+    def add(self, watch: OpenWatch) -> None:
         """Register a watch. The pool checks whether the servers of its watches still respond. `close` ends all
         registered watches.
         """
@@ -139,7 +142,7 @@ class WatchPool:
         if self._looking is None:
             self._looking = asyncio.get_running_loop().create_task(self._look_for_life())
 
-    def discard(self, watch: WatchTask) -> None:
+    def discard(self, watch: OpenWatch) -> None:
         """Unregister a watch that has ended."""
         self._watches.discard(watch)
         if not self._watches and self._looking is not None:
