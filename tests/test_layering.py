@@ -17,7 +17,7 @@ ROWS: dict[int, set[str]] = {
     8: {"server.gateway", "server.metrics", "server.page"},
     7: {"server", "client", "aio"},
     6: {"node"},
-    5: {"transport"},
+    5: {"transport", "net.caller"},
     4: {"config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
     3: {"wire", "lineage", "serve_flags", "state.watch", "diagnosis.doctor", "net.grpc_status"},
     2: {

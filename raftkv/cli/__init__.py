@@ -1,6 +1,6 @@
 """The `raftkv` command, with the syntax and output of etcdctl.
 
-    argv ─► main.run ─► LazyGroup ─► put | get | … ─► requests ─► rpc (blocking) ─► printers ─► stdout
+    argv ─► main.run ─► LazyGroup ─► put | get | … ─► requests ─► net/caller.py  ─► printers ─► stdout
              exit codes   imports one     options      builds       tries each        format the
              one error    module on use   (global ones messages     endpoint until    response like
              line                         anywhere)                 the deadline      etcdctl

@@ -1,29 +1,69 @@
-"""Creates clients of the Python library for commands that need leases, watches or many concurrent writes."""
+"""Turns the global flags into connections: a blocking caller for single requests, or a client of the Python library
+for commands that need leases, watches or many concurrent writes. Each is imported only when it is used.
+
+As in etcdctl, the scheme of an endpoint decides whether it uses TLS. An endpoint without a scheme uses TLS if a
+certificate is given, if --insecure-transport is off, or if another endpoint has https://.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+
 from raftkv.cli.options import Settings
-from raftkv.cli.tls import FLAGS, addresses_of, tls_of_settings
-from raftkv.client import AsyncClient, Client
-from raftkv.client.transport.login import Login
+from raftkv.net.endpoints import SECURE, parse_endpoints
+
+if TYPE_CHECKING:
+    from raftkv.client import AsyncClient, Client
+    from raftkv.client.transport.login import Login
+    from raftkv.net.caller import Caller
+    from raftkv.net.client_tls import ClientTls
+
+FLAGS = ("--cacert", "--cert", "--key")
+
+
+def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
+    """Return a caller for the given endpoints, by default those in `settings`.
+
+    Raises:
+        ConfigError: a certificate is invalid.
+    """
+    from raftkv.net.caller import Caller, Timeouts
+
+    return Caller(
+        endpoints or settings.endpoints,
+        Timeouts(
+            call_s=settings.command_timeout,
+            dial_s=settings.dial_timeout,
+            ping_after_s=settings.keepalive_time,
+            ping_s=settings.keepalive_timeout,
+        ),
+        tls=tls_of_settings(settings),
+        is_tls_default=is_tls_default(settings),
+        login=_name_and_password(settings) if settings.user else None,
+        token=settings.auth_jwt_token,
+        log=(lambda line: click.echo(f"debug: {line}", err=True)) if settings.debug else None,
+    )
 
 
 def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client:
-    """Create a client without asyncio, which connects to the endpoints in `settings`.
-
-    Args:
-        settings: global flags with the endpoints, the timeout and the certificates.
-        names: names of the flags that set the certificates, for error messages.
+    """Return a blocking client. Error messages call the flags for the CA, the certificate and the key `names`.
 
     Raises:
         ConfigError: an endpoint or a certificate is invalid.
     """
+    from raftkv.client import Client
+
     tls = tls_of_settings(settings, names)
     return Client(addresses_of(settings), timeout=settings.command_timeout, tls=tls, login=login_of_settings(settings))
 
 
 def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> AsyncClient:
-    """Return a client for asyncio. The arguments are the same as for `client_of`."""
+    """Like `client_of`, for asyncio."""
+    from raftkv.client import AsyncClient
+
     tls = tls_of_settings(settings, names)
     return AsyncClient(
         addresses_of(settings), timeout=settings.command_timeout, tls=tls, login=login_of_settings(settings)
@@ -31,9 +71,45 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
 
 
 def login_of_settings(settings: Settings) -> Login | None:
-    """Return the login given by --auth-jwt-token, or by --user and --password. Returns None if neither a token nor a
-    user was given.
-    """
-    user, _, password = settings.user.partition(":")
+    """Return the login of --auth-jwt-token, or of --user and --password; None if neither is given."""
+    from raftkv.client.transport.login import Login
+
+    user, password = _name_and_password(settings)
     token = settings.auth_jwt_token or None
-    return Login(user, settings.password or password, token) if user or token else None
+    return Login(user, password, token) if user or token else None
+
+
+def _name_and_password(settings: Settings) -> tuple[str, str]:
+    user, _, password = settings.user.partition(":")
+    return user, settings.password or password
+
+
+def tls_of_settings(settings: Settings, names: tuple[str, str, str] = FLAGS) -> ClientTls | None:
+    """Return the TLS settings in the flags, or None if no TLS flag is given.
+
+    Raises:
+        ConfigError: a certificate or key file cannot be used; the message names its flag from `names`.
+    """
+    if not (settings.cacert or settings.cert or settings.key or settings.insecure_skip_tls_verify):
+        return None
+
+    from raftkv.net.client_tls import ClientTls
+
+    return ClientTls(
+        ca_cert=settings.cacert or None,
+        cert=settings.cert or None,
+        key=settings.key or None,
+        names=names,
+        is_verifying=not settings.insecure_skip_tls_verify,
+    )
+
+
+def is_tls_default(settings: Settings) -> bool:
+    """Return whether endpoints without a scheme use TLS."""
+    is_asked_for = bool(settings.cacert or settings.cert) or not settings.insecure_transport
+    return is_asked_for or any(endpoint.lower().startswith(SECURE) for endpoint in settings.endpoints)
+
+
+def addresses_of(settings: Settings) -> tuple[str, ...]:
+    """Return all endpoints in the normalized form of `parse_endpoints`."""
+    return parse_endpoints(settings.endpoints, tls=is_tls_default(settings))

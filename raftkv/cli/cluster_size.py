@@ -8,10 +8,12 @@ import json
 
 import click
 
+from raftkv.cli.answers import call
 from raftkv.cli.exits import bad_arguments, unsupported_format
 from raftkv.cli.goformat import duration
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Duration, settings_of
+from raftkv.pb import paths
 
 EXAMPLES = """
 raftkv cluster-size                             show the number of voting members
@@ -43,7 +45,6 @@ def cluster_size(ctx: click.Context, arguments: tuple[str, ...], replace_after_s
     if settings.write_out not in ("simple", "json"):
         raise unsupported_format(settings.write_out)
 
-    from raftkv.cli.rpc import Connection
     from raftkv.config import REPLACE_AFTER_S, VOTERS_MAX
     from raftkv.pb.settings_pb2 import ClusterSettings
 
@@ -54,9 +55,9 @@ def cluster_size(ctx: click.Context, arguments: tuple[str, ...], replace_after_s
         wanted.voters = int(arguments[0])
     if replace_after_s is not None:
         wanted.replace_after_ms = round(replace_after_s * 1000)
-    with Connection(settings) as connection:
-        is_change = bool(wanted.ListFields())
-        found = (connection.change_settings(wanted) if is_change else connection.cluster_settings()).settings
+    is_change = bool(wanted.ListFields())
+    answer = call(settings, paths.SETTINGS_CHANGE, fields=wanted) if is_change else call(settings, paths.SETTINGS_GET)
+    found = answer.settings
     after_s = found.replace_after_ms / 1000 if found.HasField("replace_after_ms") else REPLACE_AFTER_S
     if settings.write_out == "json":
         click.echo(json.dumps({"voters": found.voters, "replace_after_s": after_s}))

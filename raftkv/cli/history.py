@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli import goformat
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments, unsupported_format
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Integer, settings_of
-from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb import mvcc_pb2, paths, rpc_pb2
 
 if TYPE_CHECKING:
-    from raftkv.cli.rpc import Connection
+    from raftkv.net.caller import Caller
 
 HISTORY_EXAMPLES = """
 raftkv history greeting                         list the revisions, the latest last
@@ -36,11 +37,8 @@ def history(ctx: click.Context, arguments: tuple[str, ...]) -> None:
         raise bad_arguments("history command needs one argument, a key")
     if settings.write_out not in ("simple", "json"):
         raise unsupported_format(settings.write_out)
-
-    from raftkv.cli.rpc import Connection
-
-    with Connection(settings) as connection:
-        found = list(revisions_of(connection, os.fsencode(arguments[0])))
+    with caller_of(settings) as caller:
+        found = list(revisions_of(caller, os.fsencode(arguments[0])))
     if settings.write_out == "json":
         click.echo(json.dumps([_as_json(one) for one in found]))
         return
@@ -58,41 +56,33 @@ def revert(ctx: click.Context, arguments: tuple[str, ...]) -> None:
         raise bad_arguments("revert command needs two arguments, a key and a revision")
     key = os.fsencode(arguments[0])
     revision = Integer(minimum=1, what="a revision").convert(arguments[1], ctx.command.params[0], ctx)
-
-    from raftkv.cli.rpc import Connection
-
-    with Connection(settings) as connection:
-        found = connection.range(rpc_pb2.RangeRequest(key=key, revision=revision)).kvs
+    with caller_of(settings) as caller:
+        found = caller.call(paths.RANGE, key=key, revision=revision).kvs
         if not found:
             raise Failure(f"{arguments[0]} did not exist at revision {revision}; see: raftkv history KEY")
         put = rpc_pb2.PutRequest(key=key, value=found[0].value)
         kept = rpc_pb2.PutRequest(key=key, value=found[0].value, ignore_lease=True)
         exists = rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)
-        connection.txn(
-            rpc_pb2.TxnRequest(
-                compare=[exists],
-                success=[rpc_pb2.RequestOp(request_put=kept)],
-                failure=[rpc_pb2.RequestOp(request_put=put)],
-            )
-        )
+        success, failure = rpc_pb2.RequestOp(request_put=kept), rpc_pb2.RequestOp(request_put=put)
+        caller.call(paths.TXN, compare=[exists], success=[success], failure=[failure])
     click.echo("OK")
 
 
-def revisions_of(connection: Connection, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
+def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
     """Return every version of a key since the last compaction, oldest first. A deletion has version 0 and no value."""
     from raftkv.cli.etcdctl.watch_stream import Following
 
-    now = connection.range(rpc_pb2.RangeRequest(key=key))
+    now = caller.call(paths.RANGE, key=key)
     latest = now.kvs[0].mod_revision if now.kvs else 0
     start, seen = 1, 0
     while start:
-        following = Following(connection, rpc_pb2.WatchCreateRequest(key=key, start_revision=start))
+        following = Following(caller, rpc_pb2.WatchCreateRequest(key=key, start_revision=start))
         following.request_progress()
         start = 0
         for response in following.responses():
             if response.compact_revision:
                 start = response.compact_revision + 1
-                for one in connection.range(rpc_pb2.RangeRequest(key=key, revision=response.compact_revision)).kvs:
+                for one in caller.call(paths.RANGE, key=key, revision=response.compact_revision).kvs:
                     seen = one.mod_revision
                     yield one
                 break

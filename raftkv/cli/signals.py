@@ -1,6 +1,4 @@
-"""Code that `raftkv lock` and `raftkv elect` share: the signals that end the command, and a function that reads the
-holder's key.
-"""
+"""The signals that end `raftkv lock` and `raftkv elect`."""
 
 from __future__ import annotations
 
@@ -9,12 +7,7 @@ import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
-
-from raftkv.cli.options import Settings
-
-if TYPE_CHECKING:
-    from raftkv.pb import rpc_pb2
+from typing import Any
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DEFAULT_TTL_S = 60
@@ -69,12 +62,3 @@ def _handled_by(handler: Any) -> Iterator[None]:
     finally:
         for number, earlier in zip(SIGNALS, before, strict=True):
             signal.signal(number, earlier)
-
-
-def key_as_it_is(settings: Settings, key: bytes) -> rpc_pb2.RangeResponse:
-    """Read a key, and return the server's complete response, including its header."""
-    from raftkv.cli.rpc import Connection
-    from raftkv.pb import rpc_pb2
-
-    with Connection(settings) as connection:
-        return connection.range(rpc_pb2.RangeRequest(key=key))

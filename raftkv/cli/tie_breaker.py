@@ -8,9 +8,11 @@ import json
 
 import click
 
+from raftkv.cli.answers import call
 from raftkv.cli.exits import Exit, bad_arguments, unsupported_format
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import Settings, settings_of
+from raftkv.pb import paths
 
 EXAMPLES = """
 raftkv tie-breaker show
@@ -93,10 +95,7 @@ def _settings(ctx: click.Context, arguments: tuple[str, ...], *, count: int) -> 
 
 
 def _send(settings: Settings, address: str) -> None:
-    from raftkv.cli.rpc import Connection
-
-    with Connection(settings) as connection:
-        connection.set_tie_breaker(address)
+    call(settings, paths.SET_TIE_BREAKER, address=address)
     state = {"address": address}
     text = f"the tie-breaker record is at {address}" if address else "there is no tie-breaker any more"
     click.echo(json.dumps(state) if settings.write_out == "json" else text)

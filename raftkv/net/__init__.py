@@ -8,8 +8,8 @@
 | `tls_config.py`, `client_tls.py` | check the TLS settings of a node, and of a client |
 | `certificates.py` | creates certificates |
 | `grpc_messages.py` | encodes and decodes gRPC messages, timeouts and statuses |
-| `grpc_status.py` | determines how a gRPC call ended |
-| `blocking_channel.py` | connects raftkv's commands to a server |
+| `grpc_status.py` | builds the headers of a call, and determines how it ended |
+| `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |
 | `endpoints.py` | parses the endpoints that users enter |
 | `connect_reason.py` | describes why a connection failed |
 

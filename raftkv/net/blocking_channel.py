@@ -46,6 +46,7 @@ PING_AFTER_S: Final = 6.0
 """Minimum time without received data before the client sends a ping, in seconds. etcd disconnects clients that ping it
 more often than every five seconds.
 """
+NO_ANSWER: Final = "no answer in time"
 _ADDRESS: Final = re.compile(r"[0-9.]+|.*:.*")
 
 Metadata = Sequence[tuple[str, str]]
@@ -193,7 +194,7 @@ class Channel:
                     self.close()
                     raise self._error or TimeoutError
         except TimeoutError:
-            raise NotConnected("no answer in time") from None
+            raise NotConnected(NO_ANSWER) from None
         except (OSError, ValueError, NotConnected) as error:
             from raftkv.net.connect_reason import reason_of
 

@@ -76,6 +76,12 @@ def methods() -> Mapping[str, Mapping[str, Method]]:
     return MappingProxyType(services)
 
 
+def method_at(path: str) -> Method:
+    """Return the method with this path."""
+    _, service, name = path.split("/")
+    return methods()[service][name]
+
+
 def methods_of(service: ServiceDescriptor) -> tuple[Method, ...]:
     """Return the methods of one service, in the order of its proto file."""
     return tuple(_method(wire_name(service), method) for method in service.methods)

@@ -15,7 +15,7 @@ from raftkv.errors import Code, Outcome, PeerError, RequestError, Unavailable, r
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import MethodCounts, Rpc, parsed
 from raftkv.pb import rpc_pb2
-from raftkv.pb.services import Method, methods
+from raftkv.pb.services import Method, method_at
 from raftkv.transport.dialing import PEER, ClientContext, dial
 from raftkv.transport.peer_stream import NotConnected
 
@@ -115,12 +115,6 @@ def _rpc(method: Method, serve: Callable[[Any, Call], Awaitable[Message]]) -> Rp
         return response.SerializeToString()
 
     return Rpc(method=method, counts=MethodCounts(), unary=unary)
-
-
-def method_at(path: str) -> Method:
-    """Return the gRPC method with this path."""
-    _, service, name = path.split("/")
-    return methods()[service][name]
 
 
 def remaining_s(call: Call, default_s: float) -> float:

@@ -31,13 +31,7 @@ class Scripted:
     def __init__(self, *answers: Any) -> None:
         self.answers = list(answers)
 
-    def lease_keep_alive(self, _lease: int) -> Any:
-        return self._next()
-
-    def member_promote(self, _member: int) -> Any:
-        return self._next()
-
-    def _next(self) -> Any:
+    def call(self, _path: str, **_fields: Any) -> Any:
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
         if isinstance(answer, RequestError):
             raise answer

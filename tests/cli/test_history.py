@@ -2,11 +2,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
 from raftkv.cli.history import revisions_of
+from raftkv.net.caller import Timeouts
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from tests.cli.conftest import Command, Outcome
 from tests.server.process import servers_in
@@ -82,19 +84,28 @@ class Recorded:
     """Answers like a server that sends one event in each response, and then its revision."""
 
     endpoints = ("here",)
-    dial_timeout_s = 1.0
+    timeouts = Timeouts(call_s=1.0, dial_s=1.0)
 
     def __init__(self, versions: dict[int, int], *, revision: int, compacted: int = 0) -> None:
         self._kvs = [mvcc_pb2.KeyValue(key=b"k", mod_revision=at, version=one) for at, one in versions.items()]
         self._header = rpc_pb2.ResponseHeader(revision=revision)
         self._compacted = compacted
 
-    def range(self, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
-        at = request.revision or self._header.revision
+    def call(self, _path: str, *, key: bytes, revision: int = 0) -> rpc_pb2.RangeResponse:
+        at = revision or self._header.revision
         last = [one for one in self._kvs if one.mod_revision <= at][-1:]
         return rpc_pb2.RangeResponse(header=self._header, kvs=[one for one in last if one.version])
 
-    def watch(self, _endpoint: str, request: rpc_pb2.WatchCreateRequest, _: object) -> Iterator[rpc_pb2.WatchResponse]:
+    def stream(self, *_: object) -> nullcontext[Recorded]:
+        return nullcontext(self)
+
+    def send(self, message: bytes) -> None:
+        self._responses = self._watch(rpc_pb2.WatchRequest.FromString(message).create_request)
+
+    def read(self, wake: object) -> bytes:
+        return next(self._responses).SerializeToString()
+
+    def _watch(self, request: rpc_pb2.WatchCreateRequest) -> Iterator[rpc_pb2.WatchResponse]:
         yield rpc_pb2.WatchResponse(header=self._header, created=True)
         if request.start_revision < self._compacted:
             yield rpc_pb2.WatchResponse(canceled=True, compact_revision=self._compacted)
@@ -106,7 +117,7 @@ class Recorded:
         yield rpc_pb2.WatchResponse(header=self._header, watch_id=-1)
         raise AssertionError("the command would wait for ever")
 
-    def wants_another_login(self, _: str) -> bool:
+    def drop_rejected_token(self, _: str) -> bool:
         return False
 
 

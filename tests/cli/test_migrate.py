@@ -354,14 +354,14 @@ def test_migrate_names_new_users_even_if_an_error_follows(monkeypatch: pytest.Mo
 
         def __exit__(self, *_: object) -> None: ...
 
-        def auth(self, method: str, **fields: str) -> Any:
+        def call(self, path: str, **fields: str) -> Any:
             if self._is_source:
                 return SimpleNamespace(roles=[], users=["root", "zoe"])
             if fields.get("name") == "zoe":
                 raise DeadlineExceeded("context deadline exceeded")
             return None
 
-    monkeypatch.setattr(migrate_run, "Connection", Users)
+    monkeypatch.setattr(migrate_run, "caller_of", Users)
     migration = Migration(Settings(user="source"), Settings(), b"", replaces=True, is_once=True)
     told: list[str] = []
     monkeypatch.setattr(migration._progress, "tell", told.append)

@@ -10,12 +10,21 @@ from pathlib import Path
 import grpc
 import pytest
 
-from raftkv.cli.clients import client_of
+from raftkv.cli.clients import caller_of, client_of
 from raftkv.cli.etcdctl.watch_stream import Following
 from raftkv.cli.options import Settings
-from raftkv.cli.rpc import Connection
-from raftkv.errors import Compacted, ConfigError, DeadlineExceeded, NotFound, Outcome, ResourceExhausted, Unavailable
-from raftkv.pb import rpc_pb2
+from raftkv.errors import (
+    Compacted,
+    ConfigError,
+    DeadlineExceeded,
+    NotFound,
+    Outcome,
+    RequestError,
+    ResourceExhausted,
+    Unavailable,
+)
+from raftkv.net.caller import Caller
+from raftkv.pb import paths, rpc_pb2
 from tests.cli.conftest import Command, etcdctl, running_etcd
 from tests.server.process import servers_in
 
@@ -74,14 +83,14 @@ def refusing(code: grpc.StatusCode, text: str, outcome: str = "") -> Behaviour:
     return behave
 
 
-def connection(*endpoints: str) -> Connection:
-    return Connection(Settings(endpoints=endpoints, command_timeout=5.0, dial_timeout=1.0))
+def connection(*endpoints: str) -> Caller:
+    return caller_of(Settings(endpoints=endpoints, command_timeout=5.0, dial_timeout=1.0))
 
 
 def test_a_write_that_was_not_applied_is_retried_at_the_next_endpoint() -> None:
     stopping = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader", "not-applied")
     with serving(stopping) as first, serving(fine) as second, connection(first.endpoint, second.endpoint) as servers:
-        servers.put(PUT)
+        servers.call(paths.PUT, PUT)
         assert (len(first.calls), second.calls) == (1, ["/etcdserverpb.KV/Put"])
 
 
@@ -89,20 +98,28 @@ def test_a_write_with_an_unknown_outcome_is_reported_and_not_retried() -> None:
     vague = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
     with serving(vague) as first, serving(fine) as second, connection(first.endpoint, second.endpoint) as servers:
         with pytest.raises(Unavailable, match="the write may have been applied") as refusal:
-            servers.put(PUT)
+            servers.call(paths.PUT, PUT)
         assert refusal.value.outcome is Outcome.UNKNOWN
         assert second.calls == []
+
+
+@pytest.mark.parametrize("code", [grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN, grpc.StatusCode.ABORTED])
+def test_a_write_that_a_proxy_ends_has_an_unknown_outcome(code: grpc.StatusCode) -> None:
+    with serving(refusing(code, "upstream reset")) as proxy, connection(proxy.endpoint) as servers:
+        with pytest.raises(RequestError, match="the write may have been applied") as refusal:
+            servers.call(paths.PUT, PUT)
+        assert (refusal.value.outcome, len(proxy.calls)) == (Outcome.UNKNOWN, 1)
 
 
 def test_a_failed_read_is_retried_at_the_next_endpoint() -> None:
     vague = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
     with serving(vague) as first, serving(fine) as second, connection(first.endpoint, second.endpoint) as servers:
-        assert servers.range(GET) == rpc_pb2.RangeResponse()
+        assert servers.call(paths.RANGE, GET) == rpc_pb2.RangeResponse()
 
 
 def test_a_read_at_a_silent_endpoint_leaves_time_for_the_others(silent_endpoint: str) -> None:
     with serving(fine) as second, connection(silent_endpoint, second.endpoint) as servers:
-        assert servers.range(GET) == rpc_pb2.RangeResponse()
+        assert servers.call(paths.RANGE, GET) == rpc_pb2.RangeResponse()
 
 
 @pytest.mark.parametrize(
@@ -116,7 +133,7 @@ def test_a_read_at_a_silent_endpoint_leaves_time_for_the_others(silent_endpoint:
 def test_a_refused_request_is_not_retried(code: grpc.StatusCode, text: str, expected: type[Exception]) -> None:
     with serving(refusing(code, text)) as first, serving(fine) as second:
         with connection(first.endpoint, second.endpoint) as servers, pytest.raises(expected, match=text):
-            servers.range(GET)
+            servers.call(paths.RANGE, GET)
         assert second.calls == []
 
 
@@ -126,7 +143,7 @@ def test_a_command_whose_write_times_out_reports_an_unknown_outcome() -> None:
 
     with serving(hang) as server, connection(server.endpoint) as servers:
         with pytest.raises(DeadlineExceeded, match="context deadline exceeded") as refusal:
-            servers.put(PUT)
+            servers.call(paths.PUT, PUT)
         assert refusal.value.outcome is Outcome.UNKNOWN
 
 
@@ -135,15 +152,15 @@ def test_every_unreachable_endpoint_is_named_with_its_reason(dead_endpoint: str)
         connection(dead_endpoint, "127.0.0.1:1") as servers,
         pytest.raises(Unavailable, match=rf"{dead_endpoint}: connection refused, 127\.0\.0\.1:1: "),
     ):
-        servers.put(PUT)
+        servers.call(paths.PUT, PUT)
 
 
 def test_a_server_that_comes_back_within_the_dial_timeout_is_found(dead_endpoint: str) -> None:
     fake = FakeServer(fine)
     server = grpc.server(ThreadPoolExecutor(1), handlers=[fake], options=[("grpc.so_reuseport", 0)])
     settings = Settings(endpoints=(dead_endpoint,), command_timeout=30.0, dial_timeout=30.0)
-    with Connection(settings) as servers, ThreadPoolExecutor(1) as pool:
-        answer = pool.submit(servers.put, PUT)
+    with caller_of(settings) as servers, ThreadPoolExecutor(1) as pool:
+        answer = pool.submit(servers.call, paths.PUT, PUT)
         server.add_insecure_port(dead_endpoint)
         server.start()
         assert answer.result(timeout=30) == rpc_pb2.PutResponse()
@@ -159,8 +176,8 @@ def test_a_command_waits_for_a_token_from_a_starting_server() -> None:
             context.abort(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
 
     with serving(behave) as server:
-        with Connection(Settings(endpoints=(server.endpoint,), user="root:secret")) as servers:
-            servers.put(PUT)
+        with caller_of(Settings(endpoints=(server.endpoint,), user="root:secret")) as servers:
+            servers.call(paths.PUT, PUT)
         assert server.calls == ["/etcdserverpb.Auth/Authenticate"] * 2 + ["/etcdserverpb.KV/Put"]
 
 
@@ -176,32 +193,32 @@ def guarded(tmp_path: Path, raftkv: Command) -> Iterator[Settings]:
 
 def forget_logins(settings: Settings) -> None:
     """Invalidate all tokens by setting a password, even if it is the old one."""
-    with Connection(settings) as other:
-        other.auth("UserChangePassword", name="root", password="secret")
+    with caller_of(settings) as other:
+        other.call(paths.USER_CHANGE_PASSWORD, name="root", password="secret")
 
 
 def test_a_command_signs_in_again_when_its_token_is_invalid(guarded: Settings) -> None:
-    with Connection(guarded) as servers:
-        lease = servers.lease_grant(60).ID
+    with caller_of(guarded) as servers:
+        lease = servers.call(paths.LEASE_GRANT, TTL=60).ID
         forget_logins(guarded)
-        assert servers.lease_keep_alive(lease).TTL == 60
+        assert servers.call(paths.LEASE_KEEP_ALIVE, ID=lease).TTL == 60
         forget_logins(guarded)
-        assert servers.put(PUT).header.revision == 2
+        assert servers.call(paths.PUT, PUT).header.revision == 2
 
 
 def test_a_token_replaces_the_login(guarded: Settings) -> None:
-    with Connection(guarded) as servers:
-        token = servers.auth("Authenticate", name="root", password="secret").token
+    with caller_of(guarded) as servers:
+        token = servers.call(paths.AUTHENTICATE, name="root", password="secret").token
 
-    with Connection(Settings(endpoints=guarded.endpoints, auth_jwt_token=token)) as servers:
-        assert servers.put(PUT).header.revision == 2
+    with caller_of(Settings(endpoints=guarded.endpoints, auth_jwt_token=token)) as servers:
+        assert servers.call(paths.PUT, PUT).header.revision == 2
     with client_of(Settings(endpoints=guarded.endpoints, auth_jwt_token=token)) as client:
         assert client.put(PUT.key, b"v").revision == 3
 
 
 def test_a_watch_command_signs_in_again_when_its_token_is_invalid(guarded: Settings) -> None:
-    with Connection(guarded) as servers:
-        servers.put(PUT)
+    with caller_of(guarded) as servers:
+        servers.call(paths.PUT, PUT)
         forget_logins(guarded)
         changes = Following(servers, rpc_pb2.WatchCreateRequest(key=PUT.key, start_revision=1)).responses()
         assert next(changes).events[0].kv.key == PUT.key
@@ -210,8 +227,8 @@ def test_a_watch_command_signs_in_again_when_its_token_is_invalid(guarded: Setti
 
 def test_an_unreadable_certificate_is_a_configuration_error() -> None:
     settings = Settings(endpoints=("https://127.0.0.1:1",), cacert="/does/not/exist")
-    with Connection(settings) as servers, pytest.raises(ConfigError, match="--cacert"):
-        servers.range(GET)
+    with pytest.raises(ConfigError, match="--cacert"):
+        caller_of(settings)
 
 
 def test_a_command_signs_in_and_a_wrong_password_is_refused(tmp_path: Path, raftkv: Command) -> None:

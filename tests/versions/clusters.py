@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
 import raftkv
 from raftkv.errors import DeadlineExceeded, FailedPrecondition, Unavailable
 from raftkv.lab.cluster import LocalCluster, logs
-from raftkv.lab.cluster.access import Answer, call
+from raftkv.lab.cluster.access import call
 from raftkv.lab.cluster.probe import KvHash
 from raftkv.lab.drill.target import Member, Target, common_hash, wait_until_healthy
 from raftkv.pb import rpc_pb2
@@ -30,9 +30,11 @@ def endpoints_of(cluster: LocalCluster) -> str:
     return ",".join(cluster.endpoints.values())
 
 
-def ask(endpoint: str, method: str, request: Message, response: type[Answer]) -> Answer:
+def ask(endpoint: str, method: str, request: Message, response: type[Message]) -> Any:
     """Call a method of etcd's API, such as `Auth/UserList`, on exactly this node."""
-    return call(endpoint, f"/etcdserverpb.{method}", request, response, tls=None, timeout_s=DEADLINE_S)
+    answer = call(endpoint, f"/etcdserverpb.{method}", request, tls=None, timeout_s=DEADLINE_S)
+    assert isinstance(answer, response)
+    return answer
 
 
 def status_of(endpoint: str) -> rpc_pb2.StatusResponse:

@@ -1,53 +1,71 @@
-"""Requests a status report from every member of the cluster. The given endpoints are asked first, and then all other
-members of the cluster. The result also names the members that did not answer in time.
-"""
+"""Asks all members for their reports or flight records: first the given endpoints, then the members that these name."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
-from typing import Self
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Self
 
-from raftkv.cli.answers import PARALLEL_MAX
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.options import Settings
-from raftkv.cli.rpc import Connection
 from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
-from raftkv.diagnosis.why.timeline import Bounds, Record, parse_record
+from raftkv.diagnosis.why.timeline import Record, record_in
 from raftkv.errors import USER_NAME_EMPTY, Code, RequestError, Unimplemented
-from raftkv.pb import rpc_pb2
+from raftkv.net.caller import Caller, ask_all
+from raftkv.pb import paths, report_pb2, rpc_pb2
 
 ANSWER_WAIT_S = 2.0
-"""Timeout of a request, in seconds. The timeout is short, so that the diagnosis of a failure does not have to wait long
-for a node that hangs.
-"""
+"""Timeout of a request. It is short, so that a node that hangs does not delay the diagnosis."""
 DIAL_WAIT_S = 0.5
 
 
 class NoAnswer(Failure):
-    """Raised if no member answers."""
+    """No member answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reply:
+    """A response, with the times of the request and of the response by this host's clock."""
+
+    endpoint: str
+    response: Any
+    asked_at: float
+    answered_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The results of one request to all members: replies by member ID, and errors by endpoint."""
+
+    replies: dict[int, Reply] = field(default_factory=dict)
+    refusals: dict[str, RequestError] = field(default_factory=dict)
+
+    def refusals_at(self, urls: Iterable[str]) -> dict[str, RequestError]:
+        """Return the errors at these URLs, by address without a scheme."""
+        found = {without_scheme(endpoint): error for endpoint, error in self.refusals.items()}
+        return {address: found[address] for address in map(without_scheme, urls) if address in found}
 
 
 class Reports:
-    """Collects reports repeatedly over the same connections. Use this class as a context manager, which closes the
-    connections at the end.
+    """Asks the members repeatedly over the same connections, which are closed at the end of the context.
+
+    Attributes:
+        members: by ID, according to the last answers.
     """
 
     def __init__(self, settings: Settings) -> None:
         self._settings = impatient(settings)
-        self._connections: dict[str, Connection] = {}
-        self._members: dict[int, rpc_pb2.Member] = {}
-        self._pool = ThreadPoolExecutor(PARALLEL_MAX)
+        self._callers: dict[str, Caller] = {}
+        self.members: dict[int, rpc_pb2.Member] = {}
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._pool.shutdown()
-        for connection in self._connections.values():
-            connection.close()
+        for caller in self._callers.values():
+            caller.close()
 
     def ask(self) -> Cluster:
         """Return the current state of the cluster.
@@ -56,78 +74,88 @@ class Reports:
             NoAnswer: no member answers.
             Failure: members refuse to answer, or belong to different clusters.
         """
-        answers: dict[int, Answer] = {}
-        refusals: dict[str, RequestError] = {}
-        known = [url for member in self._members.values() for url in urls_of(member)]
-        self._ask(known or self._settings.endpoints, answers, refusals)
-        if known and not answers:
-            self._ask(self._settings.endpoints, answers, refusals)
-        if not answers:
-            raise _nobody(refusals)
-        clusters = {one.report.header.cluster_id: one.report.name for one in answers.values()}
-        if len(clusters) > 1:
-            told = ", ".join(f"{name} is of cluster {cluster:x}" for cluster, name in clusters.items())
-            raise Failure(
-                f"these nodes are of different clusters: {told}; restore all members from the same snapshot, or name the endpoints of one cluster"
-            )
-        newest = max((one.report for one in answers.values()), key=lambda report: report.applied_index)
-        self._members = {member.ID: member for member in newest.members}
-        others = [url for node, member in self._members.items() if node not in answers for url in urls_of(member)]
-        self._ask([url for url in others if without_scheme(url) not in refusals], answers, refusals)
-        return assembled(list(answers.values()), self._troubles(answers, refusals))
+        survey = self._survey(paths.NODE_REPORT, _members_of_newest)
+        if not survey.replies:
+            raise _nobody(survey.refusals_at(survey.refusals))
+        answers = [
+            Answer(report=one.response, asked_at=one.asked_at, answered_at=one.answered_at)
+            for one in survey.replies.values()
+        ]
+        troubles = {
+            node: _trouble(refusals)
+            for node, member in self.members.items()
+            if node not in survey.replies and (refusals := survey.refusals_at(urls_of(member)))
+        }
+        return assembled(answers, troubles)
 
     def records(self) -> list[Record]:
         """Return the flight records of the members that answer."""
-        names = {without_scheme(url): member.name for member in self._members.values() for url in urls_of(member)}
-        found = self._pool.map(self._record, [at for at in names if at in self._connections])
-        by_name = {record.node: record for record in found if record is not None}
-        return list(by_name.values())
+        return self.records_and_refusals()[0]
 
-    def _record(self, endpoint: str) -> Record | None:
-        asked_at = time.time()
-        try:
-            answer = self._connections[endpoint].flight_record()
-        except RequestError:
-            return None
-        bounds = Bounds(at=answer.clock, low=answer.clock - time.time(), high=answer.clock - asked_at)
-        return parse_record(answer.lines, source=endpoint, node=answer.name, is_cut=answer.is_cut, reader=bounds)
+    def records_and_refusals(self, known: Collection[str] = ()) -> tuple[list[Record], Survey]:
+        """Like `records`, with the errors. Members whose hexadecimal ID is in `known` are asked only as endpoints."""
+        survey = self._survey(paths.FLIGHT_RECORD, lambda found: [one for at in found for one in at.members], known)
+        records = []
+        for node, one in survey.replies.items():
+            source = one.endpoint if one.endpoint in self._settings.endpoints else one.endpoint.removeprefix("http://")
+            record = record_in(one.response, source=source, asked_at=one.asked_at, answered_at=one.answered_at)
+            records.append(replace(record, member_id=f"{node:x}", cluster_id=f"{one.response.header.cluster_id:x}"))
+        return records, survey
 
-    def _ask(self, endpoints: Iterable[str], answers: dict[int, Answer], refusals: dict[str, RequestError]) -> None:
-        """Request the reports of all endpoints in parallel."""
+    def _survey(
+        self, path: str, members_in: Callable[[list[Any]], Iterable[rpc_pb2.Member]], known: Collection[str] = ()
+    ) -> Survey:
+        """Ask the members of the last survey, or else the endpoints, and then the other members in their responses."""
+        survey = Survey()
+        self._ask(path, [url for member in self.members.values() for url in urls_of(member)], survey)
+        if not survey.replies:
+            self._ask(path, self._settings.endpoints, survey)
+        if survey.replies:
+            self.members = {
+                member.ID: member for member in members_in([one.response for one in survey.replies.values()])
+            }
+            others = [
+                one for one in self.members.values() if one.ID not in survey.replies and f"{one.ID:x}" not in known
+            ]
+            self._ask(path, [url for one in others for url in urls_of(one) if not survey.refusals_at([url])], survey)
+        return survey
+
+    def _ask(self, path: str, endpoints: Iterable[str], survey: Survey) -> None:
         targets = {without_scheme(endpoint): endpoint for endpoint in endpoints}
-        for bare, endpoint in targets.items():
-            if bare not in self._connections:
-                self._connections[bare] = Connection(self._settings, [endpoint])
-        for bare, outcome in zip(targets, self._pool.map(self._ask_one, targets), strict=True):
+        new = {at: caller_of(self._settings, [url]) for at, url in targets.items() if at not in self._callers}
+        self._callers |= new
+
+        def ask(address: str) -> Reply:
+            if path == paths.FLIGHT_RECORD and address in new:
+                # Connect and log in first: the shorter the timed call, the closer it bounds the member's clock.
+                self._callers[address].call(paths.MEMBER_LIST)
+            asked_at = time.time()
+            return Reply(targets[address], self._callers[address].call(path), asked_at, time.time())
+
+        for endpoint, outcome in zip(targets.values(), ask_all(targets, ask), strict=True):
             if isinstance(outcome, RequestError):
-                refusals[bare] = outcome
+                survey.refusals[endpoint] = outcome
             else:
-                answers[outcome.report.header.member_id] = outcome
+                survey.replies[outcome.response.header.member_id] = outcome
 
-    def _ask_one(self, endpoint: str) -> Answer | RequestError:
-        asked_at = time.time()
-        try:
-            report = self._connections[endpoint].node_report()
-        except RequestError as error:
-            return error
-        return Answer(report=report, asked_at=asked_at, answered_at=time.time())
 
-    def _troubles(self, answers: dict[int, Answer], refusals: dict[str, RequestError]) -> dict[int, str]:
-        troubles = {}
-        for node, member in self._members.items():
-            found = [(url, refusals[without_scheme(url)]) for url in urls_of(member) if without_scheme(url) in refusals]
-            if node not in answers and found:
-                is_older = any(isinstance(error, Unimplemented) for _, error in found)
-                troubles[node] = (
-                    OLDER if is_older else "; ".join(f"{without_scheme(url)}: {text_of(e)}" for url, e in found)
-                )
-        return troubles
+def _members_of_newest(reports: list[report_pb2.NodeReport]) -> Iterable[rpc_pb2.Member]:
+    clusters = {report.header.cluster_id: report.name for report in reports}
+    if len(clusters) > 1:
+        told = ", ".join(f"{name} is in cluster {cluster:x}" for cluster, name in clusters.items())
+        raise Failure(
+            f"these nodes belong to different clusters: {told}; restore all members from the same snapshot, or give "
+            "the endpoints of one cluster"
+        )
+    return max(reports, key=lambda report: report.applied_index).members
+
+
+def _trouble(refusals: dict[str, RequestError]) -> str:
+    return OLDER if any(isinstance(error, Unimplemented) for error in refusals.values()) else listed(refusals)
 
 
 def urls_of(member: rpc_pb2.Member) -> Sequence[str]:
-    """Return the URLs at which a member answers requests for its report. The reports of a member that is embedded in an
-    application are available at its peer URLs, because this member has no client URLs.
-    """
+    """Return where a member answers: at its client URLs, or at its peer URLs if it is embedded and has none."""
     return member.clientURLs or (member.peerURLs if member.name else ())
 
 
@@ -137,11 +165,16 @@ _WHO_ARE_YOU = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
 def _nobody(refusals: dict[str, RequestError]) -> Failure:
     foreign = [at for at, error in refusals.items() if isinstance(error, Unimplemented)]
     if foreign:
-        return Failure(f"{', '.join(foreign)}: not a raftkv server, or an older one: it tells nothing of itself")
+        return Failure(f"{', '.join(foreign)}: not a raftkv server, or an older one without reports")
     if all(error.code in _WHO_ARE_YOU or error.message == USER_NAME_EMPTY for error in refusals.values()):
         said = next(iter(refusals.values())).message
         return Failure(f"this needs a user with the role root or raftkv-monitor: --user NAME:PASSWORD ({said})")
-    return NoAnswer("no node answers: " + "; ".join(f"{at}: {text_of(error)}" for at, error in refusals.items()))
+    return NoAnswer("no node answers: " + listed(refusals))
+
+
+def listed(refusals: dict[str, RequestError]) -> str:
+    """Return endpoints with their errors as one line."""
+    return "; ".join(f"{endpoint}: {text_of(error)}" for endpoint, error in refusals.items())
 
 
 def impatient(settings: Settings) -> Settings:

@@ -1,33 +1,29 @@
 """`raftkv why`: explains changes of the leadership from the nodes' flight records.
 
-The command requests the flight records of all endpoints, and then of all other members of the cluster. The output names
-the members that do not answer. With --data-dir, records are read from disk, which also works for nodes that are
-permanently down.
+The output names the members that do not answer. With --data-dir, records are read from disk, which also works for
+nodes that are down.
 """
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-from raftkv.cli.answers import ask_each
-from raftkv.cli.diagnosis.reports import impatient, text_of, urls_of, without_scheme
+from raftkv.cli.diagnosis.reports import Reports, Survey, listed, text_of, urls_of, without_scheme
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command
-from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given, settings_of
+from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, flag, given, settings_of
 from raftkv.cli.units import parse_time
+from raftkv.diagnosis.why.timeline import Record, merge, parse_record
 from raftkv.errors import RequestError, Unimplemented
-
-if TYPE_CHECKING:
-    from raftkv.cli.rpc import Connection
+from raftkv.pb import rpc_pb2
 
 LAST_DEFAULT = 5
 
@@ -65,18 +61,6 @@ def _moment(text: str) -> float | None:
         is_to_come = today.astimezone() > now.astimezone()
         return (today - timedelta(days=is_to_come)).astimezone().timestamp()
     return None
-
-
-@dataclass(slots=True)
-class Gathered:
-    """The flight records that were read, and the errors of the members that did not answer."""
-
-    records: dict[str, Any] = field(default_factory=dict)
-    """Flight records (`raftkv.diagnosis.why.timeline.Record`) by member ID."""
-    members: dict[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
-    """Names and client addresses of all members by ID, according to the members that have answered."""
-    refusals: dict[str, RequestError] = field(default_factory=dict)
-    """By endpoint."""
 
 
 @command("why", "", examples=EXAMPLES)
@@ -123,15 +107,16 @@ def why(
     from raftkv.cli.diagnosis.why_report import Report, printer
     from raftkv.diagnosis.why.incidents import absences, failovers
     from raftkv.diagnosis.why.narration import REPAIRS
-    from raftkv.diagnosis.why.timeline import merge
 
     show = printer("json" if as_json else settings.write_out)
-    gathered = Gathered()
-    for path in data_dirs:
-        _read(path, gathered)
-    if not data_dirs or _wants_endpoints(ctx):
-        _ask_everybody(settings, gathered)
-    records = _checked(gathered)
+    by_member = _from_disks(data_dirs)
+    survey = Survey()
+    with Reports(settings) as reports:
+        if not data_dirs or _wants_endpoints(ctx):
+            sent, survey = reports.records_and_refusals(known=by_member)
+            by_member |= {record.member_id: record for record in sent}
+    records = sorted(by_member.values(), key=lambda record: record.node)
+    _check(records, survey)
     timeline = merge(records)
     found = failovers(timeline)
     away = absences(timeline, found)
@@ -144,7 +129,7 @@ def why(
         Report(
             timeline=timeline,
             records=records,
-            silent=_silent(gathered),
+            silent=_silent(reports.members, by_member, survey),
             failovers=kept,
             absences=[one for one in away if (one.back_at or one.began_at) >= begin],
             exchanges=[event for event in timeline.events if event.kind in REPAIRS and event.at >= begin],
@@ -159,103 +144,42 @@ def _wants_endpoints(ctx: click.Context) -> bool:
     return "endpoints" in given(ctx) or any(os.environ.get(f"{prefix}ENDPOINTS") for prefix in ENVIRONMENT_PREFIXES)
 
 
-def _read(path: Path, gathered: Gathered) -> None:
-    """Read the flight record of a node from its data directory.
+def _from_disks(data_dirs: Sequence[Path]) -> dict[str, Record]:
+    """Return the flight records in these data directories, by hexadecimal member ID."""
+    found: dict[str, Record] = {}
+    for path in data_dirs:
+        from raftkv.storage.flight_file import read_lines
 
-    Raises:
-        StorageError: the directory has no record.
-        Failure: two directories have records of the same member.
-    """
-    from raftkv.diagnosis.why.timeline import parse_record
-    from raftkv.storage.flight_file import read_lines
-
-    record = parse_record(read_lines(path), source=str(path))
-    member = record.member_id or str(path)
-    if member in gathered.records:
-        raise Failure(f"{gathered.records[member].source} and {path} both hold the record of {record.node}")
-    gathered.records[member] = record
+        record = parse_record(read_lines(path), source=str(path))
+        member = record.member_id or str(path)
+        if member in found:
+            raise Failure(f"{found[member].source} and {path} both hold the record of {record.node}")
+        found[member] = record
+    return found
 
 
-def _ask_everybody(settings: Settings, gathered: Gathered) -> None:
-    """Request the flight records of the given endpoints, and then of all other members of the cluster."""
-    settings = impatient(settings)
-    asked = set(map(without_scheme, settings.endpoints))
-    _ask(settings, settings.endpoints, gathered)
-    others = [
-        address
-        for member, (_, addresses) in sorted(gathered.members.items())
-        if member not in gathered.records
-        for address in addresses
-        if without_scheme(address) not in asked
-    ]
-    _ask(settings, others, gathered)
-
-
-def _ask(settings: Settings, endpoints: Sequence[str], gathered: Gathered) -> None:
-    """Request the flight records of several endpoints in parallel. If a member's record was already read from disk, the
-    member's response replaces this record.
-    """
-    from raftkv.diagnosis.why.timeline import Bounds, parse_record
-
-    def ask(connection: Connection) -> tuple[Any, float, float]:
-        # The times before and after the next request show how much the member's clock can differ from this host's
-        # clock. An earlier request opens the connection, so that the measured request takes less time. The shorter the
-        # measured request, the more precise is the measured difference between the clocks.
-        connection.member_list()
-        sent = time.time()
-        return connection.flight_record(), sent, time.time()
-
-    for endpoint, outcome in zip(endpoints, ask_each(settings, endpoints, ask), strict=True):
-        if isinstance(outcome, RequestError):
-            gathered.refusals[endpoint] = outcome
-            continue
-        answer, sent, received = outcome
-        member = f"{answer.header.member_id:x}"
-        bounds = Bounds(at=answer.clock, low=answer.clock - received, high=answer.clock - sent)
-        record = parse_record(answer.lines, source=endpoint, node=answer.name, is_cut=answer.is_cut, reader=bounds)
-        gathered.records[member] = replace(record, member_id=member, cluster_id=f"{answer.header.cluster_id:x}")
-        for one in answer.members:
-            addresses = tuple(url.removeprefix("http://") for url in urls_of(one))
-            gathered.members[f"{one.ID:x}"] = (one.name or f"{one.ID:x}", addresses)
-
-
-def _checked(gathered: Gathered) -> list[Any]:
-    """Return all flight records, after checking that there is at least one and that all belong to the same cluster.
-
-    Raises:
-        Failure: no node has answered, or the flight records belong to different clusters.
-    """
-    records = sorted(gathered.records.values(), key=lambda record: record.node)
+def _check(records: Sequence[Record], survey: Survey) -> None:
+    """Fail unless there is a record, and all records belong to one cluster."""
     if not records:
-        foreign = [at for at, error in gathered.refusals.items() if isinstance(error, Unimplemented)]
+        foreign = [at for at, error in survey.refusals.items() if isinstance(error, Unimplemented)]
         if foreign:
             raise Failure(f"{', '.join(foreign)}: not a raftkv server, or an old one: it keeps no flight record")
-        raise Failure("no node answers: " + "; ".join(f"{at}: {_text(e)}" for at, e in gathered.refusals.items()))
+        raise Failure(f"no node answers: {listed(survey.refusals)}")
     clusters = {record.cluster_id: record.node for record in records if record.cluster_id}
     if len(clusters) > 1:
-        told = ", ".join(f"{node} is of cluster {cluster}" for cluster, node in clusters.items())
-        raise Failure(f"these nodes are of different clusters: {told}")
-    return records
+        told = ", ".join(f"{node} is in cluster {cluster}" for cluster, node in clusters.items())
+        raise Failure(f"these nodes belong to different clusters: {told}")
 
 
-def _silent(gathered: Gathered) -> dict[str, str]:
-    """Return the members without a flight record, and the reason for each. Endpoints that belong to no known member are
-    included.
-    """
-    silent: dict[str, str] = {}
-    told: set[str] = set()
-    refusals = {without_scheme(endpoint): error for endpoint, error in gathered.refusals.items()}
-    for member, (name, addresses) in sorted(gathered.members.items()):
-        told.update(map(without_scheme, addresses))
-        if member not in gathered.records:
-            reasons = [
-                f"{at}: {_text(refusals[without_scheme(at)])}" for at in addresses if without_scheme(at) in refusals
-            ]
-            silent[name] = "; ".join(reasons) or "its address is not known"
-    for endpoint, error in gathered.refusals.items():
-        if without_scheme(endpoint) not in told:
-            silent[endpoint] = _text(error)
-    return silent
+def _silent(members: Mapping[int, rpc_pb2.Member], recorded: Collection[str], survey: Survey) -> dict[str, str]:
+    """Return the reason for each member without a record, and for each silent endpoint that belongs to no member."""
+    silent = {}
+    for node, member in sorted(members.items()):
+        if f"{node:x}" not in recorded:
+            reasons = [f"{at}: {_text(error)}" for at, error in survey.refusals_at(urls_of(member)).items()]
+            silent[member.name or f"{node:x}"] = "; ".join(reasons) or "its address is not known"
+    addresses = {without_scheme(url) for member in members.values() for url in urls_of(member)}
+    return silent | {at: _text(error) for at, error in survey.refusals.items() if without_scheme(at) not in addresses}
 
 
 def _text(error: RequestError) -> str:

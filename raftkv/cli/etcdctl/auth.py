@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import click
 
-from raftkv.cli.answers import show_auth
+from raftkv.cli.answers import show_text
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import settings_of
+from raftkv.pb import paths
 
 EXAMPLES = """
 raftkv user add root
@@ -35,24 +37,23 @@ def enable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     settings = settings_of(ctx)
 
     from raftkv.cli.printers.users import answer_printer
-    from raftkv.cli.rpc import Connection
     from raftkv.errors import ROLE_EXISTS, ROOT_ROLE_NOT_FOUND, RequestError
 
     show = answer_printer(settings)
-    with Connection(settings) as connection:
+    with caller_of(settings) as caller:
         try:
-            answer = connection.auth("AuthEnable")
+            answer = caller.call(paths.AUTH_ENABLE)
         except RequestError as error:
             if error.message != ROOT_ROLE_NOT_FOUND:
                 raise
             try:
                 # In etcd, the role `root` appears in the list of roles only after somebody has added it.
-                connection.auth("RoleAdd", name="root")
+                caller.call(paths.ROLE_ADD, name="root")
             except RequestError as known:
                 if known.message != ROLE_EXISTS:
                     raise
-            connection.auth("UserGrantRole", user="root", role="root")
-            answer = connection.auth("AuthEnable")
+            caller.call(paths.USER_GRANT_ROLE, user="root", role="root")
+            answer = caller.call(paths.AUTH_ENABLE)
     show("Authentication Enabled\n", answer)
 
 
@@ -61,7 +62,7 @@ def disable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Allow every request without a login. The users and roles are kept, but all current logins end."""
     if arguments:
         raise bad_arguments("auth disable command does not accept any arguments")
-    show_auth(settings_of(ctx), "AuthDisable", "Authentication Disabled\n")
+    show_text(settings_of(ctx), paths.AUTH_DISABLE, "Authentication Disabled\n")
 
 
 @auth.subcommand("status", "Show whether authentication is enabled.", "", examples="raftkv auth status\n")
@@ -71,8 +72,8 @@ def status(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """
     if arguments:
         raise bad_arguments("auth status command does not accept any arguments")
-    show_auth(
+    show_text(
         settings_of(ctx),
-        "AuthStatus",
+        paths.AUTH_STATUS,
         lambda answer: f"Authentication Status: {str(answer.enabled).lower()}\nAuthRevision: {answer.authRevision}\n",
     )

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from raftkv.cli.clients import async_client_of
 from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.lazy import Lazy, LazyGroup
 from raftkv.cli.options import Duration, Settings, flag, settings_of
@@ -124,8 +125,6 @@ class Times:
 async def _run(
     settings: Settings, load: Load, prefix: bytes, duration_s: float, auto_compact: bool, auto_defrag: bool
 ) -> Times:
-    from raftkv.cli.clients import async_client_of
-
     async with async_client_of(settings) as kv:
         await check_unused(kv, prefix)
         times = Times()

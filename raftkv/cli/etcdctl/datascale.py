@@ -18,11 +18,11 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 
 import click
 
+from raftkv.cli.clients import addresses_of, async_client_of, tls_of_settings
 from raftkv.cli.etcdctl.check import check_unused, clean_up, size_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Settings, flag, settings_of
-from raftkv.cli.tls import addresses_of, tls_of_settings
 from raftkv.errors import RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import SECURE
@@ -66,8 +66,6 @@ def datascale(
 
 
 async def _run(settings: Settings, load: Load, prefix: bytes, auto_compact: bool, auto_defrag: bool) -> float:
-    from raftkv.cli.clients import async_client_of
-
     async with async_client_of(settings) as kv:
         await check_unused(kv, prefix)
         before = await asyncio.to_thread(memory_bytes, settings)

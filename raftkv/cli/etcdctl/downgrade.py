@@ -10,9 +10,11 @@ from collections.abc import Sequence
 
 import click
 
+from raftkv.cli.answers import show_text
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import settings_of
+from raftkv.pb import paths
 
 downgrade = LazyGroup(
     "downgrade",
@@ -57,14 +59,10 @@ def _version(arguments: Sequence[str]) -> str:
 
 
 def _do(ctx: click.Context, action: str, version: str) -> None:
-    settings = settings_of(ctx)
-
-    from raftkv.cli.printers.users import answer_printer
-    from raftkv.cli.rpc import Connection
-    from raftkv.pb.rpc_pb2 import DowngradeRequest
-
-    show = answer_printer(settings)
-    request = DowngradeRequest(action=action.upper(), version=version)
-    with Connection(settings) as connection:
-        answer = connection.downgrade(request)
-    show(f"Downgrade {action} success, cluster version {answer.version}\n", answer)
+    show_text(
+        settings_of(ctx),
+        paths.DOWNGRADE,
+        lambda answer: f"Downgrade {action} success, cluster version {answer.version}\n",
+        action=action.upper(),
+        version=version,
+    )

@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from raftkv.cli.answers import call
+from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Settings, flag, settings_of
-from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible, key_as_it_is
+from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
+from raftkv.pb import paths
 
 if TYPE_CHECKING:
     from raftkv.client import Election
@@ -39,7 +42,6 @@ def elect(ctx: click.Context, /, arguments: tuple[str, ...], listen: bool) -> No
     if len(arguments) == 2 and listen:
         raise bad_arguments("proposal given but -l is set")
 
-    from raftkv.cli.clients import client_of
     from raftkv.cli.printers import printer
 
     show = printer(settings, "get")
@@ -47,7 +49,7 @@ def elect(ctx: click.Context, /, arguments: tuple[str, ...], listen: bool) -> No
         election = client.election(os.fsencode(arguments[0]), ttl=DEFAULT_TTL_S)
         if listen:
             # Check that a server answers, because the wait for the first leader of the election has no time limit.
-            key_as_it_is(settings, os.fsencode(arguments[0]) + b"/")
+            call(settings, paths.RANGE, key=os.fsencode(arguments[0]) + b"/")
             _listen(settings, election, show)
         else:
             _lead(settings, election, os.fsencode(arguments[1]), show)
@@ -60,7 +62,7 @@ def _listen(settings: Settings, election: Election, show: Callable[[Any], None])
     try:
         with interruptible():
             for item in election.observe():
-                answer = rpc_pb2.RangeResponse(header=key_as_it_is(settings, item.key).header)
+                answer = rpc_pb2.RangeResponse(header=call(settings, paths.RANGE, key=item.key).header)
                 if item.key == last_key:  # The same leader has changed its proposal.
                     answer.header.revision = item.mod_revision
                 last_key = item.key
@@ -83,7 +85,7 @@ def _lead(settings: Settings, election: Election, proposal: bytes, show: Callabl
     try:
         with interruptible():
             election.campaign(proposal)
-            show(key_as_it_is(settings, election.key))
+            show(call(settings, paths.RANGE, key=election.key))
             election.lost.wait()
     except Interrupted:
         if not election.is_leader:

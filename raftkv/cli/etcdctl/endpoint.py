@@ -7,25 +7,24 @@ with code 1.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from raftkv.cli.answers import PARALLEL_MAX, ask_each
+from raftkv.cli.answers import call, call_each
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import Integer, Settings, given, settings_of, shared_flag
 from raftkv.errors import PermissionDenied, RequestError
+from raftkv.pb import paths
 
 if TYPE_CHECKING:
-    from raftkv.cli.rpc import Connection
+    from raftkv.net.caller import Caller
 
 CLUSTER = (shared_flag("--cluster", help="Use the client URLs of all members instead of --endpoints."),)
-Answer = TypeVar("Answer")
 
 STATUS_EXAMPLES = """
 raftkv endpoint status -w table
@@ -69,7 +68,7 @@ def status(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     from raftkv.cli.printers import EndpointStatus, printer
 
     show = printer(settings, "endpoint_status")
-    found, errors = _ask_all(settings, lambda connection: connection.status(), "status")
+    found, errors = _ask_all(settings, "status", paths.STATUS)
     show([EndpointStatus(endpoint=address, response=response) for address, response in found])
     if errors:
         raise AlreadyReported
@@ -89,18 +88,17 @@ def health(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     settings = _settings(ctx, arguments, "health")
 
     from raftkv.cli.printers import EndpointHealth, printer
-    from raftkv.cli.rpc import Connection
+    from raftkv.net.caller import ask_all
 
     show = printer(settings, "endpoint_health")
 
     def ask(address: str) -> EndpointHealth:
         started = time.monotonic()
-        with Connection(settings, [address]) as connection:
-            error = _trouble_of(connection)
+        with caller_of(settings, [address]) as caller:
+            error = _trouble_of(caller)
         return EndpointHealth(endpoint=address, took_s=time.monotonic() - started, error=error)
 
-    with ThreadPoolExecutor(PARALLEL_MAX) as pool:
-        found = list(pool.map(ask, settings.endpoints))
+    found = cast("list[EndpointHealth]", ask_all(settings.endpoints, ask))  # `ask` raises no RequestError.
     show(found)
     sick = [one for one in found if one.error]
     if settings.write_out == "simple":
@@ -125,22 +123,22 @@ def hashkv(ctx: click.Context, arguments: tuple[str, ...], rev: int) -> None:
     from raftkv.cli.printers import EndpointHash, printer
 
     show = printer(settings, "endpoint_hashkv")
-    found, errors = _ask_all(settings, lambda connection: connection.hash_kv(rev), "hash")
+    found, errors = _ask_all(settings, "hash", paths.HASH_KV, revision=rev)
     show([EndpointHash(endpoint=address, response=response) for address, response in found])
     if errors:
         raise Failure(errors[-1].message)
 
 
-def _trouble_of(connection: Connection) -> str:
+def _trouble_of(caller: Caller) -> str:
     """Return why a server is unhealthy, or an empty string if the server completes a linearizable read and no alarm is
     active.
     """
-    from raftkv.pb.rpc_pb2 import AlarmRequest, AlarmType, RangeRequest
+    from raftkv.pb.rpc_pb2 import AlarmType
 
     try:
         with suppress(PermissionDenied):  # Even a rejected read shows that a quorum has answered.
-            connection.range(RangeRequest(key=b"health"))
-        kinds = {one.alarm for one in connection.alarm(AlarmRequest()).alarms}
+            caller.call(paths.RANGE, key=b"health")
+        kinds = {one.alarm for one in caller.call(paths.ALARM).alarms}
     except RequestError as refusal:
         return refusal.message
     names = [AlarmType.Name(kind) if kind in AlarmType.values() else "UNKNOWN" for kind in sorted(kinds)]
@@ -161,14 +159,10 @@ def endpoints_of(ctx: click.Context, settings: Settings) -> Settings:
     """
     if not given(ctx).get("cluster"):
         return settings
-
-    from raftkv.cli.rpc import Connection
-
-    with Connection(settings) as connection:
-        try:
-            members = connection.member_list().members
-        except RequestError as error:
-            raise Failure(f"failed to fetch endpoints from etcd cluster member list: {error.message}") from None
+    try:
+        members = call(settings, paths.MEMBER_LIST).members
+    except RequestError as error:
+        raise Failure(f"failed to fetch endpoints from etcd cluster member list: {error.message}") from None
     addresses = tuple(url for member in members for url in member.clientURLs)
     if not addresses:
         raise Failure("no member of the cluster has client URLs; without --cluster, the given endpoints are used")
@@ -176,13 +170,13 @@ def endpoints_of(ctx: click.Context, settings: Settings) -> Settings:
 
 
 def _ask_all(
-    settings: Settings, ask: Callable[[Connection], Answer], what: str
-) -> tuple[list[tuple[str, Answer]], list[RequestError]]:
-    """Send a request to all endpoints, and print the errors. For each endpoint that has answered, returns the endpoint
-    and its answer, and also returns the errors.
-    """
+    settings: Settings, what: str, path: str, **fields: Any
+) -> tuple[list[tuple[str, Any]], list[RequestError]]:
+    """Send a request to all endpoints. Returns the responses with their endpoints, and the errors, which it prints."""
     found, errors = [], []
-    for address, outcome in zip(settings.endpoints, ask_each(settings, settings.endpoints, ask), strict=True):
+    for address, outcome in zip(
+        settings.endpoints, call_each(settings, settings.endpoints, path, **fields), strict=True
+    ):
         if isinstance(outcome, RequestError):
             errors.append(outcome)
             click.echo(f"Failed to get the {what} of endpoint {address} ({outcome.message})", err=True)

@@ -7,12 +7,12 @@ from typing import Any
 
 import click
 
-from raftkv.cli.answers import show_answer
+from raftkv.cli.answers import call, show_answer
 from raftkv.cli.etcdctl import requests
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Integer, OneOf, flag, settings_of
-from raftkv.pb import rpc_pb2
+from raftkv.pb import paths, rpc_pb2
 
 PUT_EXAMPLES = """
 raftkv put greeting hello
@@ -59,7 +59,7 @@ def put(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) -> No
     settings = settings_of(ctx)
     from_stdin = len(arguments) == 1 and not options["ignore_value"]
     request = requests.put_request(arguments, stdin_value=sys.stdin.buffer.read() if from_stdin else b"", **options)
-    show_answer(settings, "put", lambda connection: connection.put(request))
+    show_answer(settings, "put", paths.PUT, request)
 
 
 @command("get", "KEY [RANGE_END]", examples=GET_EXAMPLES)
@@ -121,12 +121,10 @@ def get(
         raise bad_arguments("print-value-only is only for `--write-out=simple`")
 
     from raftkv.cli.printers import printer
-    from raftkv.cli.rpc import Connection
 
     style = {"value_only": print_value_only, "count_only": options["count_only"]}
     show = _print_raw if raw else printer(settings, "get", **style)
-    with Connection(settings) as connection:
-        show(connection.range_stream(request) if stream else connection.range(request))
+    show(call(settings, paths.RANGE_STREAM, request).range_response if stream else call(settings, paths.RANGE, request))
 
 
 def _print_raw(response: rpc_pb2.RangeResponse) -> None:
@@ -146,7 +144,7 @@ def delete(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) ->
     settings = settings_of(ctx)
     options.pop("range")
     request = requests.delete_request(arguments, **options)
-    show_answer(settings, "delete", lambda connection: connection.delete_range(request))
+    show_answer(settings, "delete", paths.DELETE_RANGE, request)
 
 
 @command("compaction", "REVISION", examples=COMPACTION_EXAMPLES)
@@ -157,9 +155,5 @@ def compaction(ctx: click.Context, /, arguments: tuple[str, ...], physical: bool
     if len(arguments) != 1:
         raise bad_arguments("compaction command needs 1 argument")
     revision = Integer(what="a revision").convert(arguments[0], ctx.command.params[0], ctx)
-
-    from raftkv.cli.rpc import Connection
-
-    with Connection(settings) as connection:
-        connection.compact(rpc_pb2.CompactionRequest(revision=revision, physical=physical))
+    call(settings, paths.COMPACT, revision=revision, physical=physical)
     click.echo(f"compacted revision {revision}")

@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli.answers import ask_each
+from raftkv.cli.answers import call, call_each
+from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.member import id_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Settings, settings_of
 from raftkv.errors import RequestError
-from raftkv.pb import rpc_pb2
+from raftkv.pb import paths, rpc_pb2
 
 if TYPE_CHECKING:
     from raftkv.cli.printers import EndpointStatus
@@ -48,19 +49,17 @@ def move_leader(ctx: click.Context, arguments: tuple[str, ...], successor: str |
         raise bad_arguments("move-leader command needs 1 argument")
 
     from raftkv.cli.printers import LeaderMoved, printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "move_leader")
     successor = arguments[0] if arguments else successor
-    with Connection(settings) as connection:
-        members = connection.member_list(linearizable=True).members
+    members = call(settings, paths.MEMBER_LIST, linearizable=True).members
     statuses = statuses_of(settings, members)
     leader = next((one for one in statuses if _leads(one)), None)
     if leader is None:
         raise Failure("no member leads now; try again in a moment")
     wanted = id_of(successor, members) if successor else most_up_to_date(statuses)
-    with Connection(settings, [leader.endpoint]) as connection:
-        response = connection.move_leader(wanted)
+    with caller_of(settings, [leader.endpoint]) as caller:
+        response = caller.call(paths.MOVE_LEADER, targetID=wanted)
     show(LeaderMoved(leader=leader.response.header.member_id, successor=wanted, response=response))
 
 
@@ -72,7 +71,7 @@ def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[E
 
     quick = replace(settings, dial_timeout=min(LOOK_S, settings.dial_timeout))
     addresses = list(dict.fromkeys([*settings.endpoints, *(url for member in members for url in member.clientURLs)]))
-    found = zip(addresses, ask_each(quick, addresses, lambda connection: connection.status()), strict=True)
+    found = zip(addresses, call_each(quick, addresses, paths.STATUS), strict=True)
     answers = [EndpointStatus(endpoint=at, response=one) for at, one in found if not isinstance(one, RequestError)]
     return list({one.response.header.member_id: one for one in reversed(answers)}.values())
 

@@ -9,19 +9,21 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from raftkv.cli import goformat
-from raftkv.cli.answers import show_answer
+from raftkv.cli.answers import call, show_answer
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import flag, settings_of
+from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
+from raftkv.pb import paths
 
 if TYPE_CHECKING:
-    from raftkv.cli.rpc import Connection
-    from raftkv.pb import rpc_pb2
+    from raftkv.net.caller import Caller
 
 RENEWALS_PER_TTL = 3
 RETRY_S = 0.1
@@ -56,7 +58,7 @@ def lease_grant(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     except ValueError as error:
         raise bad_arguments(f"bad TTL ({_go_error(arguments[0], error)})") from None
     with _said("failed to grant lease"):
-        show_answer(settings, "lease_grant", lambda connection: connection.lease_grant(ttl))
+        show_answer(settings, "lease_grant", paths.LEASE_GRANT, TTL=ttl)
 
 
 @lease.subcommand(
@@ -70,11 +72,10 @@ def lease_revoke(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import LeaseRevoked, printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "lease_revoke")
-    with Connection(settings) as connection, _said("failed to revoke lease"):
-        show(LeaseRevoked(lease=lease_id, response=connection.lease_revoke(lease_id)))
+    with _said("failed to revoke lease"):
+        show(LeaseRevoked(lease=lease_id, response=call(settings, paths.LEASE_REVOKE, ID=lease_id)))
 
 
 @lease.subcommand(
@@ -89,11 +90,9 @@ def lease_timetolive(ctx: click.Context, arguments: tuple[str, ...], keys: bool)
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import LeaseTime, printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "lease_timetolive")
-    with Connection(settings) as connection:
-        show(LeaseTime(response=connection.lease_time_to_live(lease_id, keys=keys), with_keys=keys))
+    show(LeaseTime(response=call(settings, paths.LEASE_TIME_TO_LIVE, ID=lease_id, keys=keys), with_keys=keys))
 
 
 @lease.subcommand(
@@ -110,12 +109,11 @@ def lease_keep_alive(ctx: click.Context, arguments: tuple[str, ...], once: bool)
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "lease_keep_alive")
     expires_at = 0.0
-    with Connection(settings) as connection:
-        while (answer := renewed(connection, lease_id, expires_at)).TTL > 0:
+    with caller_of(settings) as caller:
+        while (answer := renewed(caller, lease_id, expires_at)).TTL > 0:
             expires_at = time.monotonic() + answer.TTL
             show(answer)
             if once:
@@ -127,18 +125,16 @@ def lease_keep_alive(ctx: click.Context, arguments: tuple[str, ...], once: bool)
         click.echo(f"lease {lease_id:016x} expired or revoked.")
 
 
-def renewed(connection: Connection, lease_id: int, expires_at: float) -> rpc_pb2.LeaseKeepAliveResponse:
+def renewed(caller: Caller, lease_id: int, expires_at: float) -> Any:
     """Renew a lease once, and return the response. If no server answers, the request is repeated until
     `time.monotonic()` reaches `expires_at`.
 
     Raises:
         RequestError: the renewal was rejected, or no server answered.
     """
-    from raftkv.errors import DeadlineExceeded, Unavailable
-
     while True:
         try:
-            return connection.lease_keep_alive(lease_id)
+            return caller.call(paths.LEASE_KEEP_ALIVE, ID=lease_id)
         except (Unavailable, DeadlineExceeded):
             if time.monotonic() >= expires_at:
                 raise
@@ -150,7 +146,7 @@ def lease_list(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """List the IDs of all leases."""
     del arguments  # Extra arguments are ignored, as in etcdctl.
     settings = settings_of(ctx)
-    show_answer(settings, "lease_list", lambda connection: connection.leases())
+    show_answer(settings, "lease_list", paths.LEASE_LEASES)
 
 
 def _lease_id(arguments: Sequence[str]) -> int:
@@ -168,8 +164,6 @@ def _go_error(text: str, error: ValueError) -> str:
 @contextmanager
 def _said(what: str) -> Iterator[None]:
     """Replace an error of the server by the error message that etcdctl prints."""
-    from raftkv.errors import RequestError
-
     try:
         yield
     except RequestError as error:

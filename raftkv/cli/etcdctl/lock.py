@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli import goformat
+from raftkv.cli.answers import call
+from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Integer, settings_of
@@ -23,10 +25,10 @@ from raftkv.cli.signals import (
     DEFAULT_TTL_S,
     Interrupted,
     interruptible,
-    key_as_it_is,
     undisturbed,
 )
 from raftkv.errors import RequestError
+from raftkv.pb import paths
 
 if TYPE_CHECKING:
     from raftkv.client import Lock
@@ -71,7 +73,6 @@ def lock(ctx: click.Context, /, arguments: tuple[str, ...], ttl: int) -> None:
     if not arguments:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
 
-    from raftkv.cli.clients import client_of
     from raftkv.cli.printers import printer
 
     show = printer(settings, "get")
@@ -80,7 +81,7 @@ def lock(ctx: click.Context, /, arguments: tuple[str, ...], ttl: int) -> None:
         try:
             with interruptible():
                 held.acquire()
-                answer = key_as_it_is(settings, held.key)
+                answer = call(settings, paths.RANGE, key=held.key)
                 if not answer.kvs:
                     raise Failure("lock lost on init")
                 if len(arguments) > 1:

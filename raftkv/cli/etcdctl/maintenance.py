@@ -12,14 +12,15 @@ from pathlib import Path
 
 import click
 
-from raftkv.cli.answers import show_answer
+from raftkv.cli.answers import call, show_answer
+from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.endpoint import CLUSTER, endpoints_of
 from raftkv.cli.exits import AlreadyReported, bad_arguments
 from raftkv.cli.goformat import duration
 from raftkv.cli.lazy import LazyGroup, command
 from raftkv.cli.options import settings_of
 from raftkv.errors import Outcome, RequestError
-from raftkv.pb import rpc_pb2
+from raftkv.pb import paths, rpc_pb2
 
 LIST_EXAMPLES = "raftkv alarm list\n"
 DISARM_EXAMPLES = "raftkv alarm disarm\n"
@@ -43,7 +44,7 @@ def alarm_list(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     settings = settings_of(ctx)
     if arguments:
         raise bad_arguments("alarm list command accepts no arguments")
-    show_answer(settings, "alarm", lambda connection: connection.alarm(rpc_pb2.AlarmRequest()))
+    show_answer(settings, "alarm", paths.ALARM)
 
 
 @alarm.subcommand("disarm", "Clear all alarms.", "", examples=DISARM_EXAMPLES)
@@ -54,16 +55,15 @@ def alarm_disarm(ctx: click.Context, arguments: tuple[str, ...]) -> None:
         raise bad_arguments("alarm disarm command accepts no arguments")
 
     from raftkv.cli.printers import printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "alarm")
     ended = rpc_pb2.AlarmResponse()
-    with Connection(settings) as connection:
-        for one in connection.alarm(rpc_pb2.AlarmRequest()).alarms:
+    with caller_of(settings) as caller:
+        for one in caller.call(paths.ALARM).alarms:
             request = rpc_pb2.AlarmRequest(
                 action=rpc_pb2.AlarmRequest.DEACTIVATE, memberID=one.memberID, alarm=one.alarm
             )
-            ended.alarms.extend(connection.alarm(request).alarms)
+            ended.alarms.extend(caller.call(paths.ALARM, request).alarms)
     show(ended)
 
 
@@ -84,15 +84,11 @@ def defrag(ctx: click.Context, arguments: tuple[str, ...], data_dir: str) -> Non
         defragment_data_dir(Path(data_dir))
         return
     settings = endpoints_of(ctx, settings_of(ctx))
-
-    from raftkv.cli.rpc import Connection
-
     failures = 0
     for done, address in enumerate(settings.endpoints, 1):
         began = time.monotonic()
         try:
-            with Connection(replace(settings, endpoints=(address,))) as connection:
-                connection.defragment()
+            call(replace(settings, endpoints=(address,)), paths.DEFRAGMENT)
         except RequestError as error:
             took = duration(time.monotonic() - began)
             click.echo(f"Failed to defragment etcd member[{address}]. took {took}. ({error.message})", err=True)

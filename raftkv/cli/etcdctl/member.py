@@ -6,21 +6,23 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import click
 
+from raftkv.cli.answers import call
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup
 from raftkv.cli.options import OneOf, Settings, flag, settings_of
 from raftkv.errors import RequestError
+from raftkv.pb import paths
 
 if TYPE_CHECKING:
-    from raftkv.cli.printers import MemberResponse
-    from raftkv.cli.rpc import Connection
+    from raftkv.net.caller import Caller
     from raftkv.pb import rpc_pb2
 
 LIST_EXAMPLES = """
@@ -60,13 +62,11 @@ def member_add(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str, l
     urls = checked_urls(peer_urls)
 
     from raftkv.cli.printers import MemberAdded, printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "member_add")
-    with Connection(settings) as connection:
-        response = connection.member_add(urls, learner=learner)
-        warn_of_plain_urls(urls, response.members)
-        show(MemberAdded(name=arguments[0], response=response))
+    response = call(settings, paths.MEMBER_ADD, peerURLs=urls, isLearner=learner)
+    warn_of_plain_urls(urls, response.members)
+    show(MemberAdded(name=arguments[0], response=response))
 
 
 @member.subcommand("remove", "Remove a member from the cluster.", "NAME|MEMBER_ID", examples=REMOVE_EXAMPLES)
@@ -75,7 +75,7 @@ def member_remove(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     not running stops after its next start.
     """
     settings = settings_of(ctx)
-    _change(settings, "member_remove", arguments, lambda connection, node: connection.member_remove(node))
+    _change(settings, "member_remove", arguments, paths.MEMBER_REMOVE)
 
 
 @member.subcommand("update", "Change a member's peer URLs.", "NAME|MEMBER_ID", examples=UPDATE_EXAMPLES)
@@ -88,20 +88,14 @@ def member_update(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str
     if not peer_urls:
         raise bad_arguments("member peer urls not provided")
     urls = checked_urls(peer_urls)
-    _change(settings, "member_update", arguments, lambda connection, node: _updated(connection, node, urls))
-
-
-def _updated(connection: Connection, node: int, urls: Sequence[str]) -> rpc_pb2.MemberUpdateResponse:
-    response = connection.member_update(node, urls)
-    warn_of_plain_urls(urls, response.members)
-    return response
+    _change(settings, "member_update", arguments, paths.MEMBER_UPDATE, peerURLs=urls)
 
 
 @member.subcommand("promote", "Promote a learner to a voting member.", "NAME|MEMBER_ID", examples=PROMOTE_EXAMPLES)
 def member_promote(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Promote a learner to a voting member. A learner can only be promoted after it has caught up with the leader."""
     settings = settings_of(ctx)
-    _change(settings, "member_promote", arguments, lambda connection, node: connection.member_promote(node))
+    _change(settings, "member_promote", arguments, paths.MEMBER_PROMOTE)
 
 
 @member.subcommand("list", "List members with ID, status, name and addresses.", "", examples=LIST_EXAMPLES)
@@ -119,16 +113,15 @@ def member_list(ctx: click.Context, arguments: tuple[str, ...], consistency: str
         raise bad_arguments("member list command does not accept argument")
 
     from raftkv.cli.printers import printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "member_list")
-    with Connection(settings) as connection:
-        show(connection.member_list(linearizable=consistency == "l"))
+    with caller_of(settings) as caller:
+        show(caller.call(paths.MEMBER_LIST, linearizable=consistency == "l"))
         if settings.write_out in ("simple", "table"):
-            _tell_next_change(settings, connection)
+            _tell_next_change(settings, caller)
 
 
-def _tell_next_change(settings: Settings, connection: Connection) -> None:
+def _tell_next_change(settings: Settings, caller: Caller) -> None:
     """If a spare member is about to replace a voter, print the names of both members on stderr, because the list on
     stdout has the same columns as in etcdctl.
     """
@@ -136,7 +129,7 @@ def _tell_next_change(settings: Settings, connection: Connection) -> None:
     from raftkv.diagnosis.doctor.spares import next_change
 
     with suppress(RequestError, Failure):  # Ignore errors of older servers, and of users without permission.
-        if connection.cluster_settings().settings.voters:
+        if caller.call(paths.SETTINGS_GET).settings.voters:
             with Reports(settings) as reports:
                 if change := next_change(reports.ask()):
                     click.echo(change, err=True)
@@ -145,20 +138,19 @@ def _tell_next_change(settings: Settings, connection: Connection) -> None:
 member.lazy["replace"] = Lazy("etcdctl.member_replace", "member_replace", "Replace a failed member by a new member.")
 
 
-def _change(
-    settings: Settings, kind: str, arguments: Sequence[str], send: Callable[[Connection, int], MemberResponse]
-) -> None:
+def _change(settings: Settings, kind: str, arguments: Sequence[str], path: str, **fields: Any) -> None:
     """Change the member that is named in the arguments, and print the server's response."""
     from raftkv.cli.printers import MemberChanged, printer
-    from raftkv.cli.rpc import Connection
 
     if len(arguments) != 1:
         raise bad_arguments("member ID is not provided")
     show = printer(settings, kind)  # An unsupported output format is rejected here, before any change.
-    with Connection(settings) as connection:
+    with caller_of(settings) as caller:
         # A server that lags behind might not list a new member yet.
-        node = id_of(arguments[0], connection.member_list(linearizable=True).members)
-        show(MemberChanged(member=node, response=send(connection, node)))
+        node = id_of(arguments[0], caller.call(paths.MEMBER_LIST, linearizable=True).members)
+        response = caller.call(path, ID=node, **fields)
+    warn_of_plain_urls(fields.get("peerURLs", ()), response.members)
+    show(MemberChanged(member=node, response=response))
 
 
 def id_of(text: str, members: Sequence[rpc_pb2.Member]) -> int:

@@ -9,11 +9,11 @@ from shlex import quote
 
 import click
 
+from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.member import checked_urls, id_of, warn_of_plain_urls
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Duration, settings_of
-from raftkv.cli.rpc import Connection
 from raftkv.errors import (
     LEARNER_NOT_READY,
     NOT_A_LEARNER,
@@ -23,7 +23,8 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.net.addresses import parse_url
-from raftkv.pb import rpc_pb2
+from raftkv.net.caller import Caller
+from raftkv.pb import paths, rpc_pb2
 from raftkv.version import learners_max
 
 EXAMPLES = """
@@ -66,8 +67,8 @@ def member_replace(
     from raftkv.cli.printers import MemberAdded, MemberChanged, printer
 
     show_removed, show_added = printer(settings, "member_remove"), printer(settings, "member_add")
-    with Connection(settings) as connection:
-        listed = connection.member_list(linearizable=True)
+    with caller_of(settings) as caller:
+        listed = caller.call(paths.MEMBER_LIST, linearizable=True)
         members = listed.members
         node = id_of(arguments[0], members)
         old = next((one for one in members if one.ID == node), None)
@@ -79,9 +80,9 @@ def member_replace(
         new_name = name or old.name or arguments[0]
         others = [one for one in members if one.ID != old.ID]
         _refuse_what_could_not_be_added(urls, others, wait_s is not None, learners_max(listed.clusterVersion))
-        removed = connection.member_remove(old.ID)
+        removed = caller.call(paths.MEMBER_REMOVE, ID=old.ID)
         try:
-            added = connection.member_add(urls, learner=wait_s is not None)
+            added = caller.call(paths.MEMBER_ADD, peerURLs=urls, isLearner=wait_s is not None)
         except RequestError as error:
             rest = f"raftkv member add {quote(new_name)} --peer-urls={','.join(urls)}{' --learner' if wait_s is not None else ''}"
             with suppress(OSError):
@@ -95,7 +96,7 @@ def member_replace(
         show_removed(MemberChanged(member=old.ID, response=removed))
         show_added(MemberAdded(name=new_name, response=added))
         if wait_s is not None:
-            promote_when_ready(connection, added.member.ID, wait_s)
+            promote_when_ready(caller, added.member.ID, wait_s)
             show = printer(settings, "member_promote")
             show(MemberChanged(member=added.member.ID, response=rpc_pb2.MemberPromoteResponse(header=added.header)))
 
@@ -119,7 +120,7 @@ def _called(member: rpc_pb2.Member) -> str:
     return member.name or f"{member.ID:x}"
 
 
-def promote_when_ready(connection: Connection, node: int, wait_s: float) -> None:
+def promote_when_ready(caller: Caller, node: int, wait_s: float) -> None:
     """Wait until a learner has caught up, and promote it to a voter. The request for the promotion is repeated while
     the cluster has no quorum or does not respond.
 
@@ -131,7 +132,7 @@ def promote_when_ready(connection: Connection, node: int, wait_s: float) -> None
     end = time.monotonic() + wait_s
     while True:
         try:
-            connection.member_promote(node)
+            caller.call(paths.MEMBER_PROMOTE, ID=node)
             return
         except FailedPrecondition as error:
             if error.message == NOT_A_LEARNER:  # An earlier promotion succeeded, but its response was lost.

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Exit, bad_arguments
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Endpoints, Flag, Integer, flag, password_of, settings_of
@@ -90,8 +91,6 @@ def make_mirror(
         raise bad_arguments("make-mirror takes one destination argument")
     if no_dest_prefix and dest_prefix:
         raise bad_arguments("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
-
-    from raftkv.cli.clients import client_of
 
     destination_settings = replace(
         settings,

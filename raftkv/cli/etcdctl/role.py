@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli.answers import show_auth
+from raftkv.cli.answers import show_text
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import flag, settings_of
+from raftkv.pb import paths
 
 if TYPE_CHECKING:
     from raftkv.pb.auth_pb2 import Permission
@@ -38,7 +39,7 @@ def add(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Add a role without permissions."""
     if len(arguments) != 1:
         raise bad_arguments("role add command requires role name as its argument")
-    show_auth(settings_of(ctx), "RoleAdd", f"Role {arguments[0]} created\n", name=arguments[0])
+    show_text(settings_of(ctx), paths.ROLE_ADD, f"Role {arguments[0]} created\n", name=arguments[0])
 
 
 @role.subcommand(
@@ -48,7 +49,7 @@ def delete(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Delete a role, and revoke it from all users."""
     if len(arguments) != 1:
         raise bad_arguments("role delete command requires role name as its argument")
-    show_auth(settings_of(ctx), "RoleDelete", f"Role {arguments[0]} deleted\n", role=arguments[0])
+    show_text(settings_of(ctx), paths.ROLE_DELETE, f"Role {arguments[0]} deleted\n", role=arguments[0])
 
 
 @role.subcommand("get", "Show a role's permissions.", "ROLE", examples="raftkv role get readers\n")
@@ -57,7 +58,7 @@ def get(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     if len(arguments) != 1:
         raise bad_arguments("role get command requires role name as its argument")
     name = arguments[0]
-    show_auth(settings_of(ctx), "RoleGet", lambda answer: described(name, answer.perm), role=name)
+    show_text(settings_of(ctx), paths.ROLE_GET, lambda answer: described(name, answer.perm), role=name)
 
 
 @role.subcommand("list", "List roles.", "", examples="raftkv role list\n")
@@ -65,7 +66,7 @@ def list_roles(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """List the roles."""
     if arguments:
         raise bad_arguments("role list command requires no arguments")
-    show_auth(settings_of(ctx), "RoleList", lambda answer: "".join(f"{name}\n" for name in answer.roles))
+    show_text(settings_of(ctx), paths.ROLE_LIST, lambda answer: "".join(f"{name}\n" for name in answer.roles))
 
 
 @role.subcommand(
@@ -87,7 +88,7 @@ def grant_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: boo
         raise bad_arguments(f"invalid permission type: {kind}; allowed: {', '.join(KINDS).lower()}")
     key, range_end = _range(keys, prefix=prefix, from_key=from_key)
     perm = {"permType": kind.upper(), "key": key, "range_end": range_end}
-    show_auth(settings_of(ctx), "RoleGrantPermission", f"Role {name} updated\n", name=name, perm=perm)
+    show_text(settings_of(ctx), paths.ROLE_GRANT_PERMISSION, f"Role {name} updated\n", name=name, perm=perm)
 
 
 @role.subcommand(
@@ -108,9 +109,9 @@ def revoke_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: bo
     key, range_end = _range(keys, prefix=prefix, from_key=from_key)
 
     shown = f"key {_text(key)}" if not range_end else f"range {_shown(key, range_end)}"
-    show_auth(
+    show_text(
         settings_of(ctx),
-        "RoleRevokePermission",
+        paths.ROLE_REVOKE_PERMISSION,
         f"Permission of {shown} is revoked from role {name}\n",
         role=name,
         key=key,

@@ -9,17 +9,21 @@ a snapshot of the other program.
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import click
 
+from raftkv.cli.answers import call
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.errors import DataLoss, DeadlineExceeded, RequestError
+from raftkv.pb import paths
 
 REVISIONS_MAX = 10**15
 SAVE_EXAMPLES = """
@@ -93,11 +97,8 @@ def _staleness(settings: Settings) -> tuple[int, int]:
     """Return a sort key for endpoints: members that know a leader, and then the other members by descending applied
     index.
     """
-    from raftkv.cli.rpc import Connection
-
     try:
-        with Connection(settings) as connection:
-            status = connection.status()
+        status = call(settings, paths.STATUS)
     except RequestError:
         return 2, 0
     return (0, 0) if status.leader else (1, -status.raftAppliedIndex)
@@ -107,17 +108,31 @@ def _download(path: Path, settings: Settings) -> str:
     """Save a snapshot from a single endpoint. Returns the version of the server, or an empty string if the server does
     not send it.
     """
-    from raftkv.cli.rpc import Connection
     from raftkv.client.snapshot_file import SnapshotFile, written_whole
 
-    with written_whole(path) as file, Connection(settings) as connection:
+    with written_whole(path) as file, closing(_pieces(settings)) as responses:
         whole = SnapshotFile(file)
         version = ""
-        for response in connection.snapshot():
+        for response in responses:
             whole.write(response.blob)
             version = response.version
         whole.finish()
         return version
+
+
+def _pieces(settings: Settings) -> Generator[Any, None, None]:
+    """Yield the responses with the snapshot of the only endpoint. There is no time limit as long as it answers pings."""
+    from raftkv.net.caller import NoConnection, summary
+    from raftkv.pb.rpc_pb2 import SnapshotResponse
+
+    try:
+        with caller_of(settings) as caller, caller.stream(settings.endpoints[0], paths.SNAPSHOT) as stream:
+            stream.send(b"")
+            stream.finish()
+            while (message := stream.read()) is not None:
+                yield SnapshotResponse.FromString(message)
+    except NoConnection as refusal:
+        raise summary(settings.endpoints, [refusal]) from None
 
 
 def _save_stopped(path: Path, data_dir: Path) -> None:

@@ -17,12 +17,14 @@ from typing import Any, TextIO, TypeVar
 
 import click
 
+from raftkv.cli.answers import call
 from raftkv.cli.etcdctl import kv, requests
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.goformat import parse_int, unquote
 from raftkv.cli.lazy import command
 from raftkv.cli.options import flag, given, settings_of
 from raftkv.cli.text_input import lines_of
+from raftkv.pb import paths
 from raftkv.pb.rpc_pb2 import Compare, RequestOp, TxnRequest
 
 T = TypeVar("T")
@@ -78,7 +80,6 @@ def txn(ctx: click.Context, arguments: tuple[str, ...], interactive: bool) -> No
         raise bad_arguments("txn command does not accept argument")
 
     from raftkv.cli.printers import printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "txn")
     try:
@@ -88,8 +89,7 @@ def txn(ctx: click.Context, arguments: tuple[str, ...], interactive: bool) -> No
         request = read_txn(lines, prompt=_prompt if interactive else _no_prompt)
     except UnicodeDecodeError as error:
         raise _invalid(f"the input is no text in {error.encoding.upper()}; save it as UTF-8") from None
-    with Connection(settings) as connection:
-        show(connection.txn(request))
+    show(call(settings, paths.TXN, request))
 
 
 def _is_file(stream: TextIO) -> bool:

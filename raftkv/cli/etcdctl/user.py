@@ -10,10 +10,12 @@ from collections.abc import Sequence
 
 import click
 
-from raftkv.cli.answers import show_auth
+from raftkv.cli.answers import show_text
+from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.options import Flag, flag, settings_of
+from raftkv.pb import paths
 
 EXAMPLES = """
 raftkv user add bob                    ask for a password
@@ -64,7 +66,7 @@ def add(
     if not no_password:
         password = new_user_password or password or new_password(name, interactive=interactive)
     options = {"no_password": no_password}
-    show_auth(settings, "UserAdd", f"User {name} created\n", name=name, password=password, options=options)
+    show_text(settings, paths.USER_ADD, f"User {name} created\n", name=name, password=password, options=options)
 
 
 @user.subcommand(
@@ -74,7 +76,7 @@ def delete(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Delete a user. All logins of the user end at once on all members."""
     if len(arguments) != 1:
         raise bad_arguments("user delete command requires user name as its argument")
-    show_auth(settings_of(ctx), "UserDelete", f"User {arguments[0]} deleted\n", name=arguments[0])
+    show_text(settings_of(ctx), paths.USER_DELETE, f"User {arguments[0]} deleted\n", name=arguments[0])
 
 
 @user.subcommand("get", "Show a user's roles.", "NAME", examples="raftkv user get bob\nraftkv user get bob --detail\n")
@@ -87,18 +89,17 @@ def get(ctx: click.Context, arguments: tuple[str, ...], detail: bool) -> None:
 
     from raftkv.cli.etcdctl.role import described
     from raftkv.cli.printers.users import answer_printer
-    from raftkv.cli.rpc import Connection
 
     show = answer_printer(settings)
-    with Connection(settings) as connection:
-        answer = connection.auth("UserGet", name=arguments[0])
+    with caller_of(settings) as caller:
+        answer = caller.call(paths.USER_GET, name=arguments[0])
         text = f"User: {arguments[0]}\n"
         if not detail:
             show(text + "".join(["Roles:", *(f" {role}" for role in answer.roles)]) + "\n", answer)
             return
         show(text, answer)
         for role in answer.roles:
-            found = connection.auth("RoleGet", role=role)
+            found = caller.call(paths.ROLE_GET, role=role)
             show("\n" + described(role, found.perm), found)
 
 
@@ -107,7 +108,7 @@ def list_users(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """List the users."""
     if arguments:
         raise bad_arguments("user list command requires no arguments")
-    show_auth(settings_of(ctx), "UserList", lambda answer: "".join(f"{name}\n" for name in answer.users))
+    show_text(settings_of(ctx), paths.USER_LIST, lambda answer: "".join(f"{name}\n" for name in answer.users))
 
 
 @user.subcommand("passwd", "Change a user's password.", "NAME", examples="raftkv user passwd bob\n")
@@ -118,14 +119,14 @@ def passwd(ctx: click.Context, arguments: tuple[str, ...], interactive: bool) ->
         raise bad_arguments("user passwd command requires user name as its argument")
     settings = settings_of(ctx)
     password = new_password(arguments[0], interactive=interactive)
-    show_auth(settings, "UserChangePassword", "Password updated\n", name=arguments[0], password=password)
+    show_text(settings, paths.USER_CHANGE_PASSWORD, "Password updated\n", name=arguments[0], password=password)
 
 
 @user.subcommand("grant-role", "Grant a role to a user.", "NAME ROLE", examples="raftkv user grant-role bob readers\n")
 def grant_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Grant a role to a user. The role root has all permissions."""
     name, role = _two(arguments, "user grant command requires user name and role name as its argument")
-    show_auth(settings_of(ctx), "UserGrantRole", f"Role {role} is granted to user {name}\n", user=name, role=role)
+    show_text(settings_of(ctx), paths.USER_GRANT_ROLE, f"Role {role} is granted to user {name}\n", user=name, role=role)
 
 
 @user.subcommand(
@@ -134,7 +135,9 @@ def grant_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
 def revoke_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Revoke a role from a user. If a watch of this user needs the revoked role, the watch ends."""
     name, role = _two(arguments, "user revoke-role requires user name and role name as its argument")
-    show_auth(settings_of(ctx), "UserRevokeRole", f"Role {role} is revoked from user {name}\n", name=name, role=role)
+    show_text(
+        settings_of(ctx), paths.USER_REVOKE_ROLE, f"Role {role} is revoked from user {name}\n", name=name, role=role
+    )
 
 
 def new_password(name: str, *, interactive: bool) -> str:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftkv.cli import goformat
+from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.txn import split_words
 from raftkv.cli.exits import AlreadyReported, Exit, Failure, bad_arguments
 from raftkv.cli.lazy import CliCommand
@@ -84,11 +85,10 @@ def watch(ctx: click.Context, /, arguments: tuple[str, ...], interactive: bool, 
 
     from raftkv.cli.etcdctl.watch_stream import Following
     from raftkv.cli.printers import printer
-    from raftkv.cli.rpc import Connection
 
     show = printer(settings, "watch")
-    with Connection(settings) as connection:
-        _print_all(Following(connection, request), show, command)
+    with caller_of(settings) as caller:
+        _print_all(Following(caller, request), show, command)
     raise Failure("watch is canceled by the server", Exit.CANCELED)
 
 
@@ -204,7 +204,6 @@ def _lines() -> Iterator[str]:
 def _begin(settings: Settings, line: str, words: list[str], show: Show, watches: list[Following]) -> None:
     """Start the watch that one line of the input describes. Each watch has its own thread and connection."""
     from raftkv.cli.etcdctl.watch_stream import Following
-    from raftkv.cli.rpc import Connection
 
     if not words and not os.environ.get("ETCDCTL_WATCH_KEY"):
         click.echo(f"Invalid command {line} (command type or key is not provided)", err=True)
@@ -223,7 +222,7 @@ def _begin(settings: Settings, line: str, words: list[str], show: Show, watches:
     except Failure as error:
         click.echo(f"Invalid command {line} ({error.message})", err=True)
         return
-    following = Following(Connection(settings), request)
+    following = Following(caller_of(settings), request)
     watches.append(following)
     threading.Thread(target=_follow, args=(following, show, command), daemon=True).start()
 

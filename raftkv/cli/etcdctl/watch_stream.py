@@ -9,9 +9,11 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
-from raftkv.cli.rpc import PAUSE_BETWEEN_ROUNDS_S, Connection, summary
 from raftkv.errors import Cancelled, DeadlineExceeded, RequestError, Unavailable
-from raftkv.pb import rpc_pb2
+from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, Caller, summary
+from raftkv.pb import paths, rpc_pb2
+
+_PROGRESS = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
 
 
 class Following:
@@ -19,8 +21,8 @@ class Following:
     events.
     """
 
-    def __init__(self, connection: Connection, request: rpc_pb2.WatchCreateRequest) -> None:
-        self._connection = connection
+    def __init__(self, caller: Caller, request: rpc_pb2.WatchCreateRequest) -> None:
+        self._caller = caller
         self._request = request
         self._is_accepted = False
         self._is_known = True
@@ -47,10 +49,10 @@ class Following:
             yield from self._responses()
 
     def _responses(self) -> Iterator[rpc_pb2.WatchResponse]:
-        deadline = time.monotonic() + self._connection.dial_timeout_s
+        deadline = time.monotonic() + self._caller.timeouts.dial_s
         while True:
             refusals: list[RequestError] = []
-            for endpoint in self._connection.endpoints:
+            for endpoint in self._caller.endpoints:
                 try:
                     for response in self._at(endpoint):
                         if response.canceled and self._goes_on_with_another_login(response.cancel_reason):
@@ -64,9 +66,9 @@ class Following:
                     if not isinstance(error, (Unavailable, DeadlineExceeded, Cancelled)):
                         raise
                     refusals.append(error)
-            is_by_nobody = len(refusals) == len(self._connection.endpoints) and not self._is_accepted
+            is_by_nobody = len(refusals) == len(self._caller.endpoints) and not self._is_accepted
             if is_by_nobody and time.monotonic() > deadline:
-                raise summary(self._connection.endpoints, refusals)
+                raise summary(self._caller.endpoints, refusals)
             time.sleep(PAUSE_BETWEEN_ROUNDS_S)
 
     def _at(self, endpoint: str) -> Iterator[rpc_pb2.WatchResponse]:
@@ -74,7 +76,7 @@ class Following:
         if self._last_revision:
             # Continue at the last revision, not after it; `raftkv.client.watches.watch_cursor` explains the reason.
             self._request.start_revision = self._last_revision
-        for response in self._connection.watch(endpoint, self._request, self._progress_wanted):
+        for response in self._stream(endpoint):
             if response.created and not response.canceled:
                 self._created(response)
             elif response.events:
@@ -87,8 +89,23 @@ class Following:
                     self._last_revision = max(self._last_revision, response.header.revision)
                 yield response
 
+    def _stream(self, endpoint: str) -> Iterator[rpc_pb2.WatchResponse]:
+        """Create the watch at one server, and yield all its responses. Sends the progress requests while it waits."""
+        with self._caller.stream(endpoint, paths.WATCH, (("hasleader", "true"),)) as stream:
+            stream.send(rpc_pb2.WatchRequest(create_request=self._request).SerializeToString())
+            while True:
+                try:
+                    message = stream.read(wake=self._progress_wanted)
+                except InterruptedError:
+                    self._progress_wanted.recv(1)
+                    stream.send(_PROGRESS)
+                    continue
+                if message is None:
+                    return
+                yield rpc_pb2.WatchResponse.FromString(message)
+
     def _goes_on_with_another_login(self, refusal: str) -> bool:
-        if not self._is_known or not self._connection.wants_another_login(refusal):
+        if not self._is_known or not self._caller.drop_rejected_token(refusal):
             return False
         self._is_known = False
         return True

@@ -183,8 +183,7 @@ def _sign_in(ctx: click.Context, cluster: LocalCluster | None) -> SignIn:
     """Return a function that logs in as the user given by --user. Each drill logs in again, because a login can expire
     between two drills.
     """
-    from raftkv.cli.clients import login_of_settings
-    from raftkv.cli.tls import addresses_of, tls_of_settings
+    from raftkv.cli.clients import addresses_of, login_of_settings, tls_of_settings
     from raftkv.lab.cluster.access import signed_in
 
     settings = settings_of(ctx)
@@ -198,7 +197,7 @@ def _sign_in(ctx: click.Context, cluster: LocalCluster | None) -> SignIn:
 
 def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster | None:
     """Return the local cluster in `directory`, or else the default one unless --endpoints names another cluster."""
-    from raftkv.cli.tls import addresses_of
+    from raftkv.cli.clients import addresses_of
     from raftkv.lab.cluster import LocalCluster, state
 
     if directory is not None:
@@ -212,7 +211,7 @@ def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster |
 
 
 def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, Breaker]:
-    from raftkv.cli.tls import addresses_of, tls_of_settings
+    from raftkv.cli.clients import addresses_of, tls_of_settings
     from raftkv.lab.drill.faults import LocalBreaker, RemoteBreaker
     from raftkv.lab.drill.target import discover
 

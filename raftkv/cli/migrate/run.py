@@ -16,17 +16,16 @@ from typing import Final
 
 import click
 
-from raftkv.cli.clients import async_client_of
+from raftkv.cli.clients import async_client_of, caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.goformat import quote
 from raftkv.cli.migrate.copying import WHOLE_MAX, Copy, revision_of
 from raftkv.cli.options import Settings
 from raftkv.cli.printers import Migrated
-from raftkv.cli.rpc import Connection
 from raftkv.cli.signals import SIGNALS
 from raftkv.client import AsyncClient
 from raftkv.errors import FailedPrecondition, Outcome, PermissionDenied, RequestError
-from raftkv.pb import rpc_pb2
+from raftkv.pb import paths, rpc_pb2
 
 FROM_FLAGS = ("--from-cacert", "--from-cert", "--from-key")
 KEY_SHOWN_MAX = 80
@@ -234,15 +233,15 @@ def hang_on_leases(source: Settings, destination: Settings, leased: Mapping[int,
         Number of leases that still exist in the source.
     """
     count = 0
-    with Connection(source) as theirs, Connection(destination) as ours:
+    with caller_of(source) as theirs, caller_of(destination) as ours:
         for lease, keys in leased.items():
-            ttl = theirs.lease_time_to_live(lease, keys=False).grantedTTL
-            if ttl > 0 and ours.lease_keep_alive(lease).TTL <= 0:  # An earlier run might have granted this lease.
-                ours.lease_grant(ttl, lease=lease)
+            ttl = theirs.call(paths.LEASE_TIME_TO_LIVE, ID=lease).grantedTTL
+            if ttl > 0 and ours.call(paths.LEASE_KEEP_ALIVE, ID=lease).TTL <= 0:  # An earlier run may have granted it.
+                ours.call(paths.LEASE_GRANT, TTL=ttl, ID=lease)
             count += ttl > 0
             for start in range(0, len(keys), OPERATIONS_MAX):
                 part = keys[start : start + OPERATIONS_MAX]
-                ours.txn(rpc_pb2.TxnRequest(success=[_hung(key, lease) if ttl > 0 else _gone(key) for key in part]))
+                ours.call(paths.TXN, success=[_hung(key, lease) if ttl > 0 else _gone(key) for key in part])
     return count
 
 
@@ -265,16 +264,16 @@ def copy_users(source: Settings, destination: Settings, added: list[str]) -> Non
         PermissionDenied: the user who is logged in at the source does not have the role root.
         RequestError
     """
-    with Connection(source) as theirs, Connection(destination) as ours:
-        for role in theirs.auth("RoleList").roles:
+    with caller_of(source) as theirs, caller_of(destination) as ours:
+        for role in theirs.call(paths.ROLE_LIST).roles:
             with suppress(FailedPrecondition):  # The destination already has this role.
-                ours.auth("RoleAdd", name=role)
+                ours.call(paths.ROLE_ADD, name=role)
             if role != ROOT:
-                for permission in theirs.auth("RoleGet", role=role).perm:
-                    ours.auth("RoleGrantPermission", name=role, perm=permission)
-        for user in theirs.auth("UserList").users:
+                for permission in theirs.call(paths.ROLE_GET, role=role).perm:
+                    ours.call(paths.ROLE_GRANT_PERMISSION, name=role, perm=permission)
+        for user in theirs.call(paths.USER_LIST).users:
             try:
-                ours.auth("UserAdd", name=user, password=secrets.token_urlsafe())
+                ours.call(paths.USER_ADD, name=user, password=secrets.token_urlsafe())
                 added.append(user)
             except FailedPrecondition:  # The destination already has this user.
                 pass
@@ -282,5 +281,5 @@ def copy_users(source: Settings, destination: Settings, added: list[str]) -> Non
                 if error.outcome is Outcome.UNKNOWN:
                     added.append(user)
                 raise
-            for role in theirs.auth("UserGet", name=user).roles:
-                ours.auth("UserGrantRole", user=user, role=role)
+            for role in theirs.call(paths.USER_GET, name=user).roles:
+                ours.call(paths.USER_GRANT_ROLE, user=user, role=role)

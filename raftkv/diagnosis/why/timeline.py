@@ -24,7 +24,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from heapq import heappop, heappush
 from itertools import pairwise
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from raftkv.pb.flight_pb2 import RecordResponse
 
 CONTRADICTION_S = 0.0005
 """An event is marked if its time is more than this number of seconds before the time of an earlier event in the
@@ -134,6 +137,12 @@ class Timeline:
     ahead_s: Mapping[str, float] = field(default_factory=dict)
     reference: str = ""
     """If the nodes' clocks differ, all times in the timeline are those of this node's clock."""
+
+
+def record_in(response: RecordResponse, *, source: str, asked_at: float, answered_at: float) -> Record:
+    """Parse the flight record that a node has sent. The reader's times before and after the call bound its clock."""
+    bounds = Bounds(at=response.clock, low=response.clock - answered_at, high=response.clock - asked_at)
+    return parse_record(response.lines, source=source, node=response.name, is_cut=response.is_cut, reader=bounds)
 
 
 def parse_record(

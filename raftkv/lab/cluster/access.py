@@ -6,32 +6,29 @@ context variable, so that functions that send requests need no parameter for the
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
-from typing import TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
 
 from raftkv.aio import AsyncClient
-from raftkv.client.transport.login import Login, needs_none
-from raftkv.errors import DeadlineExceeded, RequestError, Unavailable, request_error
+from raftkv.client.transport.login import Login
+from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
 from raftkv.lab.cluster.ports import LOOPBACK
 from raftkv.lab.errors import LabError
-from raftkv.net.blocking_channel import Channel
+from raftkv.net.blocking_channel import NO_ANSWER
+from raftkv.net.caller import Caller, Timeouts, ask_all
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import parse_endpoints
-from raftkv.net.grpc_status import CallEnded, NotConnected
-from raftkv.pb import paths, rpc_pb2
 
 VALID_FOR = timedelta(days=365)
 TIMEOUT_S = 5.0
 CALL_TIMEOUT_S = 2.0
-Answer = TypeVar("Answer", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,15 +99,13 @@ def signed_in(endpoints: Iterable[str], tls: ClientTls | None, login: Login | No
 def _token(endpoints: Iterable[str], tls: ClientTls | None, login: Login) -> str | None:
     refusal = "no endpoint"
     for endpoint in endpoints:
-        request = rpc_pb2.AuthenticateRequest(name=login.user, password=login.password)
-        try:
-            return call(
-                endpoint, paths.AUTHENTICATE, request, rpc_pb2.AuthenticateResponse, tls=tls, timeout_s=TIMEOUT_S
-            ).token
-        except RequestError as error:
-            if needs_none(error.code, error.message):
-                return None
-            refusal = error.message
+        with _caller(endpoint, tls, TIMEOUT_S) as caller:
+            caller.login, caller.token = (login.user, login.password), ""
+            try:
+                caller.log_in(endpoint, TIMEOUT_S)
+                return caller.token or None
+            except RequestError as error:
+                refusal = error.message
     raise LabError(f"{login.user} cannot sign in: {refusal}")
 
 
@@ -132,39 +127,41 @@ def client_of(endpoints: Iterable[str], tls: ClientTls | None, *, timeout_s: flo
 
 
 def call(
-    endpoint: str,
-    path: str,
-    request: Message,
-    answer: type[Answer],
-    *,
-    tls: ClientTls | None,
-    timeout_s: float = CALL_TIMEOUT_S,
-) -> Answer:
+    endpoint: str, path: str, request: Message, *, tls: ClientTls | None, timeout_s: float = CALL_TIMEOUT_S
+) -> Any:
     """Send one request to exactly this node, through a new connection.
 
     Raises:
-        RequestError: the node rejected the request.
-        Unavailable: the connection to the node failed.
-        DeadlineExceeded: the node did not respond in time.
+        RequestError: the node rejected the request, cannot be reached, or did not respond in time.
     """
-    deadline = time.monotonic() + timeout_s
-    try:
-        with closing(Channel(endpoint, tls, timeout_s=timeout_s)) as channel:
-            left_s = deadline - time.monotonic()
-            return answer.FromString(
-                channel.ask(path, request.SerializeToString(), metadata=metadata(), timeout_s=left_s)
-            )
-    except NotConnected as error:
-        if time.monotonic() >= deadline:
-            raise DeadlineExceeded(str(error)) from None
-        raise Unavailable(str(error)) from None
-    except CallEnded as ended:
-        raise request_error(ended.end.code, ended.end.message) from None
+    with _caller(endpoint, tls, timeout_s) as caller:
+        return caller.call_at(endpoint, path, request, timeout_s)
+
+
+def call_all(
+    endpoints: Mapping[str, str], path: str, request: Message, *, tls: ClientTls | None, timeout_s: float
+) -> dict[str, Any]:
+    """Send one request to all nodes in parallel. Returns for each name the response, or the `reason` for its lack."""
+
+    def ask(caller: Caller) -> Any:
+        with caller:
+            return caller.call_at(caller.endpoints[0], path, request, timeout_s)
+
+    # The callers are created in this thread, because only its context has the login.
+    found = ask_all([_caller(endpoint, tls, timeout_s) for endpoint in endpoints.values()], ask)
+    return {
+        name: reason(one) if isinstance(one, RequestError) else one for name, one in zip(endpoints, found, strict=True)
+    }
+
+
+def _caller(endpoint: str, tls: ClientTls | None, timeout_s: float) -> Caller:
+    token = dict(metadata()).get("token", "")
+    return Caller([endpoint], Timeouts(call_s=timeout_s, dial_s=timeout_s), tls=tls, token=token)
 
 
 def reason(error: RequestError) -> str:
     """Describe in a few words why a request to a node failed."""
-    if isinstance(error, DeadlineExceeded):
+    if isinstance(error, DeadlineExceeded) or error.message == NO_ANSWER:
         return "does not answer in time"
     if isinstance(error, Unavailable):
         return "cannot be reached"

@@ -7,16 +7,11 @@ respond, the functions of this module return the reason as text.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
 from dataclasses import dataclass
 
-from google.protobuf.message import Message
-
-from raftkv.errors import RequestError
-from raftkv.lab.cluster.access import Answer, call, reason
+from raftkv.lab.cluster.access import call_all
 from raftkv.net.client_tls import ClientTls
-from raftkv.pb import rpc_pb2
+from raftkv.pb import paths, rpc_pb2
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,9 +46,7 @@ def statuses(
     """Return the status of every node, or the reason why a node has not responded. The requests are sent to all nodes
     at the same time.
     """
-    answers = _ask_all(
-        endpoints, "Maintenance/Status", rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse, tls, deadline_s
-    )
+    answers = call_all(endpoints, paths.STATUS, rpc_pb2.StatusRequest(), tls=tls, timeout_s=deadline_s)
     return {
         name: answer
         if isinstance(answer, str)
@@ -77,7 +70,7 @@ def hashes(
     each node is used.
     """
     request = rpc_pb2.HashKVRequest(revision=revision)
-    answers = _ask_all(endpoints, "Maintenance/HashKV", request, rpc_pb2.HashKVResponse, tls, deadline_s)
+    answers = call_all(endpoints, paths.HASH_KV, request, tls=tls, timeout_s=deadline_s)
     return {
         name: answer
         if isinstance(answer, str)
@@ -96,9 +89,7 @@ def unannounced(endpoints: Mapping[str, str], *, tls: ClientTls | None = None) -
 
     A member announces its client URLs through the Raft log, shortly after it has found a leader.
     """
-    answers = _ask_all(
-        endpoints, "Cluster/MemberList", rpc_pb2.MemberListRequest(), rpc_pb2.MemberListResponse, tls, deadline_s=1.0
-    )
+    answers = call_all(endpoints, paths.MEMBER_LIST, rpc_pb2.MemberListRequest(), tls=tls, timeout_s=1.0)
     return [
         name
         for name, answer in answers.items()
@@ -112,26 +103,3 @@ def leader_of(answers: Mapping[str, NodeAnswer | str]) -> str | None:
         (answer.term, name) for name, answer in answers.items() if isinstance(answer, NodeAnswer) and answer.leads
     ]
     return max(leaders)[1] if leaders else None
-
-
-def _ask_all(
-    endpoints: Mapping[str, str],
-    method: str,
-    request: Message,
-    answer: type[Answer],
-    tls: ClientTls | None,
-    deadline_s: float,
-) -> dict[str, Answer | str]:
-    if not endpoints:
-        return {}
-
-    def ask(endpoint: str) -> Answer | str:
-        try:
-            return call(endpoint, f"/etcdserverpb.{method}", request, answer, tls=tls, timeout_s=deadline_s)
-        except RequestError as error:
-            return reason(error)
-
-    with ThreadPoolExecutor(len(endpoints)) as pool:
-        # Run each request in a copy of the caller's context, which contains the login.
-        asked = {name: pool.submit(copy_context().run, ask, endpoint) for name, endpoint in endpoints.items()}
-        return {name: one.result() for name, one in asked.items()}

@@ -63,13 +63,7 @@ class DrillServices:
         """Inject a fault into the leader. Raises DrillError if it rejects the request or does not respond."""
         request = drill_pb2.BreakRequest(fault=fault, duration_ms=round(duration_s * 1000))
         try:
-            call(
-                self._target.endpoints[leader],
-                paths.BREAK,
-                request,
-                drill_pb2.BreakResponse,
-                tls=self._target.tls,
-            )
+            call(self._target.endpoints[leader], paths.BREAK, request, tls=self._target.tls)
         except RequestError as error:
             raise DrillError(f"{leader} {reason(error)} when asked for {Fault.Name(fault)}") from None
 
@@ -79,13 +73,7 @@ class DrillServices:
             if enabled:
                 try:
                     endpoint = self._target.endpoints[name]
-                    call(
-                        endpoint,
-                        paths.HEAL,
-                        drill_pb2.HealRequest(),
-                        drill_pb2.HealResponse,
-                        tls=self._target.tls,
-                    )
+                    call(endpoint, paths.HEAL, drill_pb2.HealRequest(), tls=self._target.tls)
                 except RequestError:
                     continue  # If the node is dead or hangs, `target.wait_until_healthy` reports this later.
 
@@ -95,7 +83,6 @@ class DrillServices:
                 self._target.endpoints[name],
                 paths.BREAK,
                 drill_pb2.BreakRequest(fault=Fault.NONE),
-                drill_pb2.BreakResponse,
                 tls=self._target.tls,
             )
         except RequestError as error:
@@ -116,16 +103,13 @@ def move_leader(target: Target, leader: str) -> str:
     to = leader
     try:
         for to in (*names[after:], *names[:after]):
-            status = call(
-                target.endpoints[to], paths.STATUS, rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse, tls=target.tls
-            )
+            status = call(target.endpoints[to], paths.STATUS, rpc_pb2.StatusRequest(), tls=target.tls)
             if not status.isLearner:
                 break
         call(
             target.endpoints[leader],
             paths.MOVE_LEADER,
             rpc_pb2.MoveLeaderRequest(targetID=status.header.member_id),
-            rpc_pb2.MoveLeaderResponse,
             tls=target.tls,
             timeout_s=TRANSFER_DEADLINE_S,
         )

@@ -219,7 +219,7 @@ def _cluster(target: Target) -> Cluster | None:
         asked_at = time.time()
         request = report_pb2.NodeRequest()
         try:
-            report = call(member.endpoint, paths.NODE_REPORT, request, report_pb2.NodeReport, tls=target.tls)
+            report = call(member.endpoint, paths.NODE_REPORT, request, tls=target.tls)
         except RequestError as error:
             troubles[member.member_id] = OLDER if isinstance(error, Unimplemented) else reason(error)
         else:
@@ -233,7 +233,7 @@ def _member_list(endpoints: Sequence[str], tls: ClientTls | None) -> tuple[rpc_p
     for is_current, endpoint in product((True, False), parse_endpoints(endpoints, tls=tls is not None)):
         try:
             request = rpc_pb2.MemberListRequest(linearizable=is_current)
-            answer = call(endpoint, paths.MEMBER_LIST, request, rpc_pb2.MemberListResponse, tls=tls)
+            answer = call(endpoint, paths.MEMBER_LIST, request, tls=tls)
         except RequestError as error:
             reasons[endpoint] = reason(error)
         else:

@@ -9,9 +9,10 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftkv.errors import PeerError, RequestError, Unimplemented
+from raftkv.pb.services import method_at
 from raftkv.raft.types import NodeId
 from raftkv.server import Sources
-from raftkv.transport.peer_calls import call_method, method_at
+from raftkv.transport.peer_calls import call_method
 
 
 class NoAnswer(Exception):

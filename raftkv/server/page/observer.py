@@ -18,7 +18,7 @@ from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.as_json import absence_as_json, event_as_json, exchange_as_json, failover_as_json
 from raftkv.diagnosis.why.explanation import Failover
 from raftkv.diagnosis.why.incidents import absences, failovers
-from raftkv.diagnosis.why.timeline import Bounds, Record, merge, parse_record
+from raftkv.diagnosis.why.timeline import Record, merge, record_in
 from raftkv.errors import RequestError
 from raftkv.pb import flight_pb2, paths, report_pb2
 from raftkv.raft.types import NodeId
@@ -75,8 +75,7 @@ class Stories:
             answer = await self._members.ask(member, paths.FLIGHT_RECORD, request, timeout_s=ANSWER_S)
         except NoAnswer:
             return None
-        bounds = Bounds(at=answer.clock, low=answer.clock - time.time(), high=answer.clock - asked_at)
-        return parse_record(answer.lines, source=answer.name, node=answer.name, is_cut=answer.is_cut, reader=bounds)
+        return record_in(answer, source=answer.name, asked_at=asked_at, answered_at=time.time())
 
 
 def _tell(records: list[Record]) -> bytes:

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
+from itertools import product
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
-from raftkv.errors import AUTH_NOT_ENABLED, LOGIN_IS_OVER, Code, Outcome, Unavailable
-from raftkv.net.blocking_channel import Channel
+from raftkv.errors import Outcome, RequestError, Unavailable
+from raftkv.net.caller import REPEATABLE, Caller, Timeouts
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.grpc_status import CallEnded, NotConnected
 from raftkv.pb import paths, rpc_pb2
 from raftkv.server.tie_breakers.record import Stored
 
-Answer = TypeVar("Answer", bound=Message)
-
 ROUNDS_S: Final = (0.5, 2.0)
-"""Time limits in seconds for an endpoint to connect and to answer. The first attempts have a short limit for nearby
-endpoints, and later attempts have a longer limit for distant endpoints. The time limits for the tie-breaker record are
+"""Time limits for an endpoint to connect and to answer: first for nearby endpoints, then for distant ones. They are
 short, because a cluster without a leader waits for the record.
 """
 OWN_CLUSTER: Final = (
@@ -42,22 +40,23 @@ class EtcdKey:
         tls: ClientTls | None = None,
         login_file: Path | None = None,
     ) -> None:
-        """Args:
-        endpoints: endpoints of the cluster that stores the record, as `parse_endpoints` returns them.
-        own_cluster_id: ID of the cluster that uses the record as its tie-breaker. The record must be in another
-            cluster.
-        login_file: file with a user's login, in the form `NAME:PASSWORD`. The login file is read again for each login.
+        """Create the object without connecting.
+
+        Args:
+            endpoints: of the cluster that stores the record, as `parse_endpoints` returns them.
+            key: the record's key.
+            own_cluster_id: ID of the cluster that uses the record, and therefore must not store it.
+            tls: certificates for endpoints with TLS.
+            login_file: contains `NAME:PASSWORD`, and is read again for each login.
         """
         self._endpoints = list(endpoints)
         self._key = key.encode()
         self._own_cluster_id = own_cluster_id
-        self._tls = tls
         self._login_file = login_file
-        self._channel: Channel | None = None
-        self._token = ""
+        self._caller = Caller(endpoints, Timeouts(call_s=math.inf, dial_s=math.inf), tls=tls)  # ROUNDS_S apply instead.
 
     def read(self) -> Stored | None:
-        answer = self._call(paths.RANGE, rpc_pb2.RangeRequest(key=self._key), rpc_pb2.RangeResponse)
+        answer = self._call(paths.RANGE, rpc_pb2.RangeRequest(key=self._key))
         return Stored(answer.kvs[0].value, str(answer.kvs[0].mod_revision)) if answer.kvs else None
 
     def write(self, data: bytes, version: str | None) -> str | None:
@@ -67,92 +66,55 @@ class EtcdKey:
         )
         put = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=self._key, value=data))
         request = rpc_pb2.TxnRequest(compare=[compare], success=[put])
-        answer = self._call(paths.TXN, request, rpc_pb2.TxnResponse, is_write=True)
+        answer = self._call(paths.TXN, request)
         return str(answer.header.revision) if answer.succeeded else None
 
     def has_neighbour(self, prefix: str) -> bool:
         first = self._key[: self._key.rfind(b"/") + 1] + prefix.encode()
         end = first[:-1] + bytes([first[-1] + 1])
         request = rpc_pb2.RangeRequest(key=first, range_end=end, limit=1, keys_only=True)
-        return bool(self._call(paths.RANGE, request, rpc_pb2.RangeResponse).kvs)
+        return bool(self._call(paths.RANGE, request).kvs)
 
     def close(self) -> None:
-        if self._channel is not None:
-            self._channel.close()
-            self._channel = None
+        self._caller.close()
 
-    def _call(self, path: str, request: Message, answer: type[Answer], *, is_write: bool = False) -> Answer:
-        """Send a request to the endpoints in turn, until one answers. If a write might have been applied, no other
-        endpoint is tried.
+    def _call(self, path: str, request: Message) -> Any:
+        """Try the endpoints in turn, beginning with the last that answered, unless a write might have been applied.
 
-        Raises:
-            Unavailable: no endpoint answered. The error's text has the reason why the last endpoint failed.
+        Every failure is `Unavailable`, with the reason of the last endpoint.
         """
         last = Unavailable("no endpoint answers", outcome=Outcome.NOT_APPLIED)
-        for timeout_s in ROUNDS_S:
-            for _ in range(len(self._endpoints)):
-                try:
-                    found: Any = self._ask(path, request, answer, timeout_s)
-                except Unavailable as error:
-                    if is_write and error.outcome is Outcome.UNKNOWN:
-                        raise
-                    last = error
-                    continue
-                if found.header.cluster_id == self._own_cluster_id:
+        for timeout_s, _ in product(ROUNDS_S, range(len(self._endpoints))):
+            endpoint = self._endpoints[0]
+            try:
+                answer = self._ask(endpoint, path, request, timeout_s)
+            except RequestError as error:
+                if not self._caller.drop_rejected_token(error.message):
+                    self.close()
+                    self._endpoints.append(self._endpoints.pop(0))
+                last = Unavailable(f"{endpoint}: {error.message}", outcome=error.outcome)
+                if path not in REPEATABLE and error.outcome is Outcome.UNKNOWN:
+                    break
+            else:
+                if answer.header.cluster_id == self._own_cluster_id:
                     raise Unavailable(OWN_CLUSTER, outcome=Outcome.NOT_APPLIED)
-                response: Answer = found
-                return response
+                return answer
         raise last
 
-    def _ask(self, path: str, request: Message, answer: type[Answer], timeout_s: float) -> Answer:
-        """Send a request to the first endpoint in the list. If the endpoint does not answer, move it to the end of the
-        list.
-        """
-        endpoint = self._endpoints[0]
-        try:
-            channel = self._connected(timeout_s)
-            if self._login_file is not None and not self._token:
-                self._log_in(channel, self._login_file, timeout_s)
-            metadata = (("token", self._token),) if self._token else ()
-            raw = channel.ask(path, request.SerializeToString(), metadata=metadata, timeout_s=timeout_s)
-            return answer.FromString(raw)
-        except (NotConnected, OSError) as error:
-            self._give_up()
-            raise Unavailable(f"{endpoint}: {error}", outcome=Outcome.NOT_APPLIED) from None
-        except DecodeError:
-            self._give_up()
-            raise Unavailable(f"{endpoint}: the answer is malformed", outcome=Outcome.UNKNOWN) from None
-        except CallEnded as ended:
-            end = ended.end
-            if end.message in LOGIN_IS_OVER:
-                self._token = ""
-            else:
-                self._give_up()
-            is_settled = end.was_refused or end.declared == "not-applied"
-            is_settled = is_settled or end.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.UNKNOWN)
-            outcome = Outcome.NOT_APPLIED if is_settled else Outcome.UNKNOWN
-            raise Unavailable(f"{endpoint}: {end.message or end.code.name}", outcome=outcome) from None
+    def _ask(self, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
+        """Connect, log in and send the request, each within `timeout_s`."""
+        self._caller.connect(endpoint, timeout_s)
+        if self._login_file is not None and not self._caller.token:
+            self._caller.login = _login_in(self._login_file)
+            self._caller.log_in(endpoint, timeout_s)
+        return self._caller.call_at(endpoint, path, request, timeout_s)
 
-    def _connected(self, timeout_s: float) -> Channel:
-        if self._channel is None or not self._channel.is_open:
-            self.close()
-            self._channel = Channel(self._endpoints[0], self._tls, timeout_s=timeout_s)
-        return self._channel
 
-    def _give_up(self) -> None:
-        self.close()
-        self._endpoints.append(self._endpoints.pop(0))
-
-    def _log_in(self, channel: Channel, file: Path, timeout_s: float) -> None:
-        try:
-            name, _, password = file.read_text().strip().partition(":")
-        except UnicodeDecodeError:
-            raise OSError(f"{file}: not a text file") from None
-        request = rpc_pb2.AuthenticateRequest(name=name, password=password)
-        try:
-            answer = channel.ask(paths.AUTHENTICATE, request.SerializeToString(), timeout_s=timeout_s)
-        except CallEnded as ended:
-            if ended.end.message == AUTH_NOT_ENABLED:
-                return
-            raise
-        self._token = rpc_pb2.AuthenticateResponse.FromString(answer).token
+def _login_in(file: Path) -> tuple[str, str]:
+    try:
+        name, _, password = file.read_text().strip().partition(":")
+    except UnicodeDecodeError:
+        raise Unavailable(f"{file}: not a text file", outcome=Outcome.NOT_APPLIED) from None
+    except OSError as error:
+        raise Unavailable(str(error), outcome=Outcome.NOT_APPLIED) from None
+    return name, password

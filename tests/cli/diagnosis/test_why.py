@@ -228,4 +228,4 @@ def test_why_refuses_nodes_of_different_clusters(raftkv: Command, data_dirs: dic
 
     outcome = raftkv("why", *from_disks(data_dirs, "n1"), *from_disks(others, "n2"))
 
-    assert error_of(outcome, 1).startswith("these nodes are of different clusters: n1 is of cluster ")
+    assert error_of(outcome, 1).startswith("these nodes belong to different clusters: n1 is in cluster ")

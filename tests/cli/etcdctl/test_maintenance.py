@@ -13,8 +13,8 @@ import grpc
 import pytest
 
 from raftkv.cli.printers import SavedSnapshot, Style, render
-from raftkv.cli.rpc import Connection
 from raftkv.errors import DeadlineExceeded
+from raftkv.net.caller import Caller
 from raftkv.pb import rpc_pb2
 from tests.cli.conftest import Command, Etcd, etcdctl
 from tests.server.process import wait_until
@@ -185,11 +185,11 @@ def test_defrag_blocks_no_second_member_while_the_first_might_be_busy(
 ) -> None:
     asked: list[str] = []
 
-    def defragment(connection: Connection) -> None:
-        asked.extend(connection.endpoints)
+    def defragment(caller: Caller, *_: object) -> None:
+        asked.extend(caller.endpoints)
         raise DeadlineExceeded("context deadline exceeded")
 
-    monkeypatch.setattr(Connection, "defragment", defragment)
+    monkeypatch.setattr(Caller, "call", defragment)
 
     done = raftkv("--endpoints", "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", "defrag")
 

@@ -1,0 +1,298 @@
+"""Blocking gRPC calls for the commands, the lab and the tie-breaker: connects, logs in, and tries the endpoints.
+
+Unlike the Python client, a caller returns whole responses with their headers, combines no requests, and does not
+import asyncio.
+
+A request goes to another endpoint only if it cannot be applied twice: it is a read, or its outcome is NOT_APPLIED. If no
+server can be reached, all endpoints are tried again until the dial timeout, so that a short restart does no harm.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from raftkv.errors import (
+    AUTH_NOT_ENABLED,
+    LOGIN_IS_OVER,
+    UNHEALTHY,
+    Code,
+    DeadlineExceeded,
+    Outcome,
+    RequestError,
+    Unavailable,
+    request_error,
+)
+from raftkv.net.blocking_channel import Call, Channel, Metadata
+from raftkv.net.endpoints import parse_endpoint
+from raftkv.net.grpc_status import CallEnded, End, NotConnected
+from raftkv.pb import paths, rpc_pb2
+from raftkv.pb.services import method_at
+
+if TYPE_CHECKING:
+    from raftkv.net.client_tls import ClientTls
+
+Asked = TypeVar("Asked")
+Answer = TypeVar("Answer")
+
+PAUSE_BETWEEN_ROUNDS_S: Final = 0.05
+DIAL_ONE_MIN_S: Final = 0.2
+PARALLEL_MAX: Final = 16
+TOO_LATE: Final = "context deadline exceeded"
+"""etcdctl's text for every timeout."""
+REPEATABLE: Final = frozenset(
+    {
+        *(paths.RANGE, paths.RANGE_STREAM, paths.STATUS, paths.HASH_KV, paths.ALARM, paths.MEMBER_LIST),
+        *(paths.LEASE_KEEP_ALIVE, paths.LEASE_TIME_TO_LIVE, paths.LEASE_LEASES),
+        *(paths.AUTH_STATUS, paths.USER_GET, paths.USER_LIST, paths.ROLE_GET, paths.ROLE_LIST),
+        *(paths.FLIGHT_RECORD, paths.NODE_REPORT, paths.SETTINGS_GET),
+    }
+)
+"""Methods that may be executed twice. Every other method counts as a write."""
+
+
+class NoConnection(Unavailable):
+    """The connection to the server failed, so the request was not sent."""
+
+    default_outcome = Outcome.NOT_APPLIED
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Timeouts:
+    """Time limits of a caller.
+
+    Attributes:
+        call_s: for `Caller.call`, at all endpoints together.
+        dial_s: for connecting, to all endpoints together.
+        ping_after_s, ping_s: the silence after which a waiting call pings the server, and the limit for its response.
+    """
+
+    call_s: float
+    dial_s: float
+    ping_after_s: float = 0.0
+    ping_s: float = 6.0
+
+
+class Caller:
+    """Connections to endpoints, opened on first use. Only one thread at a time may use a caller.
+
+    Attributes:
+        login: user name and password with which a token is requested if there is none; None: no login.
+        token: sent with every request, unless it is empty.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        timeouts: Timeouts,
+        *,
+        tls: ClientTls | None = None,
+        is_tls_default: bool = False,
+        login: tuple[str, str] | None = None,
+        token: str = "",
+        log: Callable[[str], None] | None = None,
+    ) -> None:
+        """Create a caller without connecting.
+
+        Args:
+            endpoints: as the user wrote them, which is how error messages name them.
+            timeouts: its time limits.
+            tls: certificates for endpoints with TLS; None: trust the CAs of this host.
+            is_tls_default: whether an endpoint without a scheme uses TLS.
+            login: see the attribute.
+            token: see the attribute.
+            log: receives a line for each failed attempt of `call`.
+        """
+        self.endpoints = tuple(endpoints)
+        self.timeouts = timeouts
+        self.login = login
+        self.token = token
+        self._tls = tls
+        self._is_tls_default = is_tls_default
+        self._log = log
+        self._channels: dict[str, Channel] = {}
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close all connections. The next call connects again."""
+        for channel in self._channels.values():
+            channel.close()
+        self._channels.clear()
+
+    def call(self, path: str, request: Message | None = None, /, **fields: Any) -> Any:
+        """Send a request, or one made of `fields`, to the endpoints in turn, and return the first response.
+
+        Raises:
+            RequestError: a server rejected the request, or none answered in time (`Unavailable`, `DeadlineExceeded`).
+        """
+        method = method_at(path)
+        request = method.request_type(**fields) if request is None else request
+        writes = path not in REPEATABLE
+        started = time.monotonic()
+        deadline = started + self.timeouts.call_s
+        may_log_in_again = True
+        while True:
+            refusals: list[RequestError] = []
+            for at, endpoint in enumerate(self.endpoints):
+                try:
+                    # A server might not answer a read, so each remaining endpoint gets an equal share of the time.
+                    share_s = (deadline - time.monotonic()) / (len(self.endpoints) - at)
+                    self.log_in(endpoint, share_s)
+                    return self.call_at(endpoint, path, request, deadline - time.monotonic() if writes else share_s)
+                except RequestError as error:
+                    if self._log is not None:
+                        self._log(f"{method.name} at {endpoint}: {error}")
+                    if may_log_in_again and self.drop_rejected_token(error.message):
+                        may_log_in_again = False
+                    elif not _may_try_elsewhere(error, writes):
+                        raise _with_hint(error, writes) from None
+                    refusals.append(error)
+            is_unreachable = all(isinstance(error, NoConnection) for error in refusals)
+            end = min(deadline, started + self.timeouts.dial_s) if is_unreachable else deadline
+            if time.monotonic() + PAUSE_BETWEEN_ROUNDS_S >= end:
+                raise summary(self.endpoints, refusals)
+            time.sleep(PAUSE_BETWEEN_ROUNDS_S)
+
+    def call_at(self, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
+        """Send a request once, to this endpoint, with the current token. A stream of responses is merged into one.
+
+        Raises:
+            RequestError: the call failed; `NoConnection` if connecting did.
+        """
+        if timeout_s <= 0:
+            raise DeadlineExceeded(TOO_LATE, outcome=Outcome.NOT_APPLIED)
+        deadline = time.monotonic() + timeout_s
+        method = method_at(path)
+        channel = self.connect(endpoint, timeout_s)
+        try:
+            response = channel.ask(
+                path,
+                request.SerializeToString(),
+                metadata=self._token_metadata(),
+                timeout_s=deadline - time.monotonic(),
+                is_stream=method.server_streaming and not method.client_streaming,
+            )
+            return method.response_type.FromString(response)
+        except CallEnded as ended:
+            raise _error_of(ended.end) from None
+        except DecodeError:
+            raise _error_of(End(Code.INTERNAL, "the answer is malformed")) from None
+
+    @contextmanager
+    def stream(self, endpoint: str, path: str, metadata: Metadata = ()) -> Iterator[Call]:
+        """Log in, and begin a call without a time limit, which ends with the context.
+
+        Raises:
+            RequestError: the call could not begin, or failed.
+        """
+        self.log_in(endpoint, self.timeouts.call_s / len(self.endpoints))
+        call = self.connect(endpoint, self.timeouts.dial_s).begin(path, metadata=(*metadata, *self._token_metadata()))
+        try:
+            yield call
+        except CallEnded as ended:
+            raise _error_of(ended.end) from None
+        finally:
+            call.cancel()
+
+    def connect(self, endpoint: str, timeout_s: float) -> Channel:
+        """Return an open connection. Connecting takes at most `timeout_s`, and the endpoint's share of the dial timeout.
+
+        Raises:
+            NoConnection: the message gives the reason.
+            ConfigError: the endpoint is malformed.
+        """
+        known = self._channels.get(endpoint)
+        if known is not None and known.is_open:
+            return known
+        if known is not None:
+            known.close()
+        try:
+            channel = self._channels[endpoint] = Channel(
+                parse_endpoint(endpoint, (), tls=self._is_tls_default),
+                self._tls,
+                timeout_s=min(timeout_s, max(DIAL_ONE_MIN_S, self.timeouts.dial_s / len(self.endpoints))),
+                ping_after_s=self.timeouts.ping_after_s,
+                ping_timeout_s=self.timeouts.ping_s,
+            )
+        except NotConnected as error:
+            raise NoConnection(str(error)) from None
+        return channel
+
+    def log_in(self, endpoint: str, timeout_s: float) -> None:
+        """Request a token if there is a login and no token. A cluster without authentication needs none.
+
+        Raises:
+            RequestError: the login failed. The outcome is NOT_APPLIED, because the actual request was not sent.
+        """
+        if self.login is None or self.token:
+            return
+        request = rpc_pb2.AuthenticateRequest(name=self.login[0], password=self.login[1])
+        try:
+            self.token = self.call_at(endpoint, paths.AUTHENTICATE, request, timeout_s).token
+        except RequestError as error:
+            if error.message != AUTH_NOT_ENABLED:
+                error.outcome = Outcome.NOT_APPLIED
+                raise
+
+    def drop_rejected_token(self, refusal: str) -> bool:
+        """If this error text rejects the token and a login can replace it, drop the token and return True."""
+        if self.login is None or not refusal.endswith(LOGIN_IS_OVER):
+            return False
+        self.token = ""
+        return True
+
+    def _token_metadata(self) -> Metadata:
+        return (("token", self.token),) if self.token else ()
+
+
+def ask_all(asked: Iterable[Asked], ask: Callable[[Asked], Answer]) -> list[Answer | RequestError]:
+    """Call `ask` for all endpoints or callers in parallel, and return their answers and errors in the same order."""
+    from concurrent.futures import ThreadPoolExecutor  # Slow to import, and most commands do not need it.
+
+    def attempt(one: Asked) -> Answer | RequestError:
+        try:
+            return ask(one)
+        except RequestError as error:
+            return error
+
+    with ThreadPoolExecutor(PARALLEL_MAX) as pool:
+        return list(pool.map(attempt, asked))
+
+
+def summary(endpoints: Sequence[str], refusals: Sequence[RequestError]) -> RequestError:
+    """Return the first error that a server sent, or else one that names every endpoint with its reason."""
+    for error in refusals:
+        if not isinstance(error, NoConnection):
+            return error
+    reasons = ", ".join(f"{at}: {error.message}" for at, error in zip(endpoints, refusals, strict=True))
+    return NoConnection(f"cannot connect to {'' if len(endpoints) == 1 else 'any endpoint: '}{reasons}")
+
+
+def _may_try_elsewhere(error: RequestError, writes: bool) -> bool:
+    if error.message == UNHEALTHY:
+        return False  # It comes from the leader, so all servers would return it.
+    is_transient = isinstance(error, (Unavailable, DeadlineExceeded))
+    return is_transient and (not writes or error.outcome is Outcome.NOT_APPLIED)
+
+
+def _error_of(end: End) -> RequestError:
+    text = end.message or end.code.name
+    if end.code is Code.DEADLINE_EXCEEDED and not text.startswith("etcdserver:"):
+        text = TOO_LATE
+    return request_error(end.code, text, outcome=end.outcome)
+
+
+def _with_hint(error: RequestError, writes: bool) -> RequestError:
+    if writes and error.outcome is Outcome.UNKNOWN:
+        return request_error(error.code, f"{error.message} (the write may have been applied)", outcome=error.outcome)
+    return error
