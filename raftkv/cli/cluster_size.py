@@ -9,10 +9,10 @@ import json
 import click
 
 from raftkv.cli.answers import call
-from raftkv.cli.exits import bad_arguments, unsupported_format
+from raftkv.cli.exits import bad_arguments
 from raftkv.cli.goformat import duration
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Duration, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Duration, Settings, wants_json
 from raftkv.pb import paths
 
 EXAMPLES = """
@@ -23,7 +23,8 @@ raftkv cluster-size 0                           keep no fixed number: promote me
 """
 
 
-@command("cluster-size", "[VOTERS]", examples=EXAMPLES)
+@command("cluster-size", examples=EXAMPLES)
+@takes("[VOTERS]", "cluster-size takes one number of voters")
 @click.option(
     "--replace-after",
     "replace_after_s",
@@ -32,18 +33,14 @@ raftkv cluster-size 0                           keep no fixed number: promote me
     metavar="DURATION",
     help="If a voter does not answer for this long, a spare member replaces it; 0: never.",
 )
-def cluster_size(ctx: click.Context, arguments: tuple[str, ...], replace_after_s: float | None) -> None:
+def cluster_size(settings: Settings, arguments: tuple[str, ...], replace_after_s: float | None) -> None:
     """Show or set the number of voting members that the cluster keeps.
 
     Additional members are spares, which have the data but do not vote. If the cluster has too few voters, a spare that
     has caught up with the leader becomes a voter. If a voter has not answered for longer than --replace-after, a spare
     replaces it. A voter that returns after it was replaced becomes a spare.
     """
-    settings = settings_of(ctx)
-    if len(arguments) > 1:
-        raise bad_arguments("cluster-size takes one number of voters")
-    if settings.write_out not in ("simple", "json"):
-        raise unsupported_format(settings.write_out)
+    is_json = wants_json(settings)
 
     from raftkv.config import REPLACE_AFTER_S, VOTERS_MAX
     from raftkv.pb.settings_pb2 import ClusterSettings
@@ -59,7 +56,7 @@ def cluster_size(ctx: click.Context, arguments: tuple[str, ...], replace_after_s
     answer = call(settings, paths.SETTINGS_CHANGE, fields=wanted) if is_change else call(settings, paths.SETTINGS_GET)
     found = answer.settings
     after_s = found.replace_after_ms / 1000 if found.HasField("replace_after_ms") else REPLACE_AFTER_S
-    if settings.write_out == "json":
+    if is_json:
         click.echo(json.dumps({"voters": found.voters, "replace_after_s": after_s}))
     else:
         click.echo(described(found.voters, after_s))

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from raftkv.cli.exits import Failure, bad_arguments, unsupported_format
-from raftkv.cli.lazy import LazyGroup
-from raftkv.cli.options import settings_of
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Settings, settings_of, wants_json
 
 STATUS_EXAMPLES = "raftkv data status --data-dir n1.raftkv\n"
 SET_ASIDE_EXAMPLES = "raftkv data set-aside --data-dir n1.raftkv\n"
@@ -31,16 +31,14 @@ _data_dir: Callable[[Callable[..., None]], Callable[..., None]] = click.option(
 
 @data.subcommand("status", "Show which history a stopped member has.", examples=STATUS_EXAMPLES, extra="server")
 @_data_dir
-def status(ctx: click.Context, data_dir: Path) -> None:
+def status(settings: Settings, data_dir: Path) -> None:
     """Show the history of the data in DIR, and of all data that was set aside there.
 
     Members with another founder or cluster ID belong to another cluster. In one cluster, the member whose last
     write has the highest term, and then the highest index, has the latest data. After a crash, the revision lacks the
     last second.
     """
-    write_out = settings_of(ctx).write_out
-    if write_out not in ("simple", "json"):
-        raise unsupported_format(write_out)
+    is_json = wants_json(settings)
 
     from raftkv.storage.set_aside import list_set_aside
 
@@ -50,7 +48,7 @@ def status(ctx: click.Context, data_dir: Path) -> None:
             {"name": one.path.name, "reason": one.reason, "bytes": one.bytes_on_disk, "data": _described(one.path)}
             for one in list_set_aside(data_dir)
         ]
-    if write_out == "json":
+    if is_json:
         click.echo(json.dumps({"data": current, "set_aside": kept}))
         return
     click.echo(f"{data_dir}\n{_lines(current)}")
@@ -80,7 +78,8 @@ def set_aside(ctx: click.Context, data_dir: Path) -> None:
     click.echo("start the member to copy the data of the others; if it was removed from their cluster, add --join")
 
 
-@data.subcommand("put-back", "Use data again that was set aside.", "[NAME]", examples=PUT_BACK_EXAMPLES, extra="server")
+@data.subcommand("put-back", "Use data again that was set aside.", examples=PUT_BACK_EXAMPLES, extra="server")
+@takes("[NAME]", "data put-back takes one name")
 @_data_dir
 def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> None:
     """Make the data in DIR/set-aside/NAME the data of this member again, and set the current data aside.
@@ -89,8 +88,6 @@ def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> 
     this one with --force-new-cluster.
     """
     settings_of(ctx)
-    if len(arguments) > 1:
-        raise bad_arguments("data put-back takes one name")
 
     from raftkv.storage.set_aside import list_set_aside
     from raftkv.storage.set_aside import put_back as move

@@ -12,9 +12,9 @@ import click
 
 from raftkv.cli import goformat
 from raftkv.cli.clients import caller_of
-from raftkv.cli.exits import Failure, bad_arguments, unsupported_format
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Integer, settings_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Integer, Settings, wants_json
 from raftkv.pb import mvcc_pb2, paths, rpc_pb2
 
 if TYPE_CHECKING:
@@ -29,31 +29,26 @@ SHOWN_MAX = 60
 """`raftkv history` shows at most this many bytes of each value."""
 
 
-@command("history", "KEY", examples=HISTORY_EXAMPLES)
-def history(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@command("history", examples=HISTORY_EXAMPLES)
+@takes("KEY", "history command needs one argument, a key")
+def history(settings: Settings, arguments: tuple[str, ...]) -> None:
     """List all revisions of a key since the last compaction."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("history command needs one argument, a key")
-    if settings.write_out not in ("simple", "json"):
-        raise unsupported_format(settings.write_out)
+    is_json = wants_json(settings)
     with caller_of(settings) as caller:
         found = list(revisions_of(caller, os.fsencode(arguments[0])))
-    if settings.write_out == "json":
+    if is_json:
         click.echo(json.dumps([_as_json(one) for one in found]))
         return
     for one in found:
         click.echo(f"{one.mod_revision:>10}  {_shown(one)}")
 
 
-@command("revert", "KEY REVISION", examples=REVERT_EXAMPLES)
-def revert(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@command("revert", examples=REVERT_EXAMPLES)
+@takes("KEY REVISION", "revert command needs two arguments, a key and a revision")
+def revert(ctx: click.Context, settings: Settings, arguments: tuple[str, ...]) -> None:
     """Restore the value that a key had at a revision. If the key still exists, it keeps its lease. A deleted key is
     restored without a lease.
     """
-    settings = settings_of(ctx)
-    if len(arguments) != 2:
-        raise bad_arguments("revert command needs two arguments, a key and a revision")
     key = os.fsencode(arguments[0])
     revision = Integer(minimum=1, what="a revision").convert(arguments[1], ctx.command.params[0], ctx)
     with caller_of(settings) as caller:

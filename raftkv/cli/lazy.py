@@ -8,7 +8,10 @@ global flag after the subcommand. The classes in this module therefore handle th
 
 from __future__ import annotations
 
+import functools
 import importlib
+import inspect
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
@@ -17,8 +20,8 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from raftkv.cli.exits import Failure
-from raftkv.cli.options import GLOBAL_OPTIONS, Flag
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.options import GLOBAL_OPTIONS, Flag, settings_of
 from raftkv.extras import how_to_install
 
 _TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})
@@ -96,25 +99,46 @@ class CliCommand(_Shared):
 
 
 def command(
-    name: str, arguments: str | None = None, *, examples: str, shared_options: Sequence[click.Option] = ()
+    name: str, *, examples: str, shared_options: Sequence[click.Option] = ()
 ) -> Callable[[Callable[..., None]], CliCommand]:
-    """Turn a function with the parameter `ctx` and one parameter for each option into a command.
+    """Turn a function with one parameter for each option into a command. Before these, the function may have the
+    parameters `ctx` for click's context, and `settings` for the global flags.
 
     Args:
         name: name of the command.
-        arguments: description of the arguments for --help, such as `KEY [VALUE]`. The function gets all arguments as a
-            tuple in its parameter `arguments`, and checks their number. If `arguments` is None, the command takes none.
         examples: command lines for --help, one per line.
         shared_options: see `shared_option`.
     """
 
     def define(function: Callable[..., None]) -> CliCommand:
-        function = click.pass_context(function)
-        if arguments is not None:
-            function = click.argument("arguments", nargs=-1, metavar=arguments)(function)
-        return click.command(name, cls=CliCommand, examples=examples, shared_options=shared_options)(function)
+        wanted = [one for one in inspect.signature(function).parameters if one in ("ctx", "settings")]
+
+        @functools.wraps(function)
+        def run(**options: Any) -> None:
+            ctx = click.get_current_context()
+            function(*(ctx if one == "ctx" else settings_of(ctx) for one in wanted), **options)
+
+        return click.command(name, cls=CliCommand, examples=examples, shared_options=shared_options)(run)
 
     return define
+
+
+def takes(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Declare the arguments of a command, which receives them as the tuple `arguments` unless `usage` is empty.
+
+    Args:
+        usage: the arguments for --help, such as `KEY [VALUE]` or `NAME [ARG]...`.
+        error: the message if their number does not fit `usage`, usually etcdctl's. Without it, any number is accepted.
+    """
+    count_min = len(usage.partition(" [")[0].split()) if not usage.startswith("[") else 0
+    count_max = math.inf if "..." in usage else len(usage.split())
+
+    def counted(ctx: click.Context, _: click.Parameter, arguments: tuple[str, ...]) -> tuple[str, ...]:
+        if error and not count_min <= len(arguments) <= count_max and not ctx.resilient_parsing:
+            raise bad_arguments(error)
+        return arguments
+
+    return click.argument("arguments", nargs=-1, metavar=usage, callback=counted, expose_value=bool(usage))
 
 
 class LazyGroup(_Shared, click.Group):
@@ -135,13 +159,13 @@ class LazyGroup(_Shared, click.Group):
         self.shared_options = shared_options
 
     def subcommand(
-        self, name: str, help_line: str, arguments: str | None = None, *, extra: str = "cli", **settings: Any
+        self, name: str, help_line: str, *, extra: str = "cli", **settings: Any
     ) -> Callable[[Callable[..., None]], CliCommand]:
         """Define a subcommand in the module of its group. See `Lazy` and `command`."""
 
         def define(function: Callable[..., None]) -> CliCommand:
             self.lazy[name] = Lazy(function.__module__.removeprefix("raftkv.cli."), function.__name__, help_line, extra)
-            return command(name, arguments, **settings)(function)
+            return command(name, **settings)(function)
 
         return define
 

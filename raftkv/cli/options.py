@@ -17,6 +17,7 @@ from typing import Any
 import click
 
 from raftkv.cli import goformat
+from raftkv.cli.exits import unsupported_format
 from raftkv.cli.units import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import LOGIN_IGNORED, parse_endpoints, without_login
@@ -296,6 +297,17 @@ def settings_of(ctx: click.Context) -> Settings:
         values |= {"user": "", "password": ""}
     values["password"] = password_of(ctx, values.get("user", ""), values.get("password", ""))
     return Settings(**values)
+
+
+def wants_json(settings: Settings) -> bool:
+    """Return whether the output format is JSON, for commands that have only that and `simple`.
+
+    Raises:
+        Failure: it is another format.
+    """
+    if settings.write_out not in ("simple", "json"):
+        raise unsupported_format(settings.write_out)
+    return settings.write_out == "json"
 
 
 def password_of(ctx: click.Context, user: str, password: str, prefix: str = "--") -> str:

@@ -9,9 +9,9 @@ import json
 import click
 
 from raftkv.cli.answers import call
-from raftkv.cli.exits import Exit, bad_arguments, unsupported_format
-from raftkv.cli.lazy import LazyGroup
-from raftkv.cli.options import Settings, settings_of
+from raftkv.cli.exits import Exit
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Settings, wants_json
 from raftkv.pb import paths
 
 EXAMPLES = """
@@ -32,16 +32,16 @@ tie_breaker = LazyGroup(
 @tie_breaker.subcommand(
     "show",
     "Show the tie-breaker record, and which members could take over if half of the members failed.",
-    "",
     examples="raftkv tie-breaker show\nraftkv tie-breaker show -w json\n",
 )
-def show(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@takes("", "tie-breaker show needs no argument")
+def show(ctx: click.Context, settings: Settings) -> None:
     """Show the URL and the content of the tie-breaker record, and which members can read it. Also show which members could
     take over if half of the members failed.
 
     The exit code is 1 if there is no record, if a member cannot read it, or if it has a later term than the cluster.
     """
-    settings = _settings(ctx, arguments, count=0)
+    is_json = wants_json(settings)
 
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.tie_breaker import described, described_as_json
@@ -49,7 +49,7 @@ def show(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     with Reports(settings) as reports:
         cluster = reports.ask()
     state = described_as_json(cluster)
-    click.echo(json.dumps(state) if settings.write_out == "json" else "\n".join(described(cluster)))
+    click.echo(json.dumps(state) if is_json else "\n".join(described(cluster)))
     is_usable = state["address"] and not state["troubles"] and not state["is_of_later_term"]
     ctx.exit(Exit.OK if is_usable else Exit.FAILED)
 
@@ -57,17 +57,15 @@ def show(ctx: click.Context, arguments: tuple[str, ...]) -> None:
 @tie_breaker.subcommand(
     "set",
     "Create a new tie-breaker record, and use it from now on.",
-    "URL",
     examples="raftkv tie-breaker set http://10.0.0.9:2379\n",
 )
-def set_record(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@takes("URL", "tie-breaker set needs one URL")
+def set_record(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Create a new tie-breaker record at URL, and use it from now on.
 
     URL is http(s)://HOST:PORT,...[/KEY], s3://BUCKET/NAME or file:///DIRECTORY. Every member must be able to reach this
     URL. If the URL needs credentials, set them with flags of each member (see `raftkv serve --help`).
     """
-    settings = _settings(ctx, arguments, count=1)
-
     from raftkv.net.tie_breaker_address import parse_tie_breaker
 
     parse_tie_breaker(arguments[0], flag="URL")
@@ -77,25 +75,17 @@ def set_record(ctx: click.Context, arguments: tuple[str, ...]) -> None:
 @tie_breaker.subcommand(
     "remove",
     "Stop using the tie-breaker, so that the cluster needs a majority of its members again.",
-    "",
     examples="raftkv tie-breaker remove\n",
 )
-def remove(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@takes("", "tie-breaker remove needs no argument")
+def remove(settings: Settings) -> None:
     """Stop using the tie-breaker record. To run this command, a majority of the members must be available."""
-    _send(_settings(ctx, arguments, count=0), "")
-
-
-def _settings(ctx: click.Context, arguments: tuple[str, ...], *, count: int) -> Settings:
-    settings = settings_of(ctx)
-    if len(arguments) != count:
-        raise bad_arguments(f"{ctx.command_path.partition(' ')[2]} needs {'one URL' if count else 'no argument'}")
-    if settings.write_out not in ("simple", "json"):
-        raise unsupported_format(settings.write_out)
-    return settings
+    _send(settings, "")
 
 
 def _send(settings: Settings, address: str) -> None:
+    is_json = wants_json(settings)
     call(settings, paths.SET_TIE_BREAKER, address=address)
     state = {"address": address}
     text = f"the tie-breaker record is at {address}" if address else "there is no tie-breaker any more"
-    click.echo(json.dumps(state) if settings.write_out == "json" else text)
+    click.echo(json.dumps(state) if is_json else text)

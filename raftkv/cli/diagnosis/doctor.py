@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli.exits import Exit, Failure, bad_arguments, unsupported_format
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Duration, flag, settings_of
+from raftkv.cli.exits import Exit, Failure, bad_arguments
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Duration, Settings, flag, wants_json
 
 if TYPE_CHECKING:
     from raftkv.cli.diagnosis.reports import Reports
@@ -35,7 +35,8 @@ raftkv doctor --may-stop n2 --wait 10m          wait up to ten minutes until the
 """
 
 
-@command("doctor", "", examples=EXAMPLES)
+@command("doctor", examples=EXAMPLES)
+@takes("", "doctor command does not accept argument")
 @click.option(
     "--may-stop", metavar="MEMBER", help="Only check whether the cluster can continue without this member (name or ID)."
 )
@@ -46,9 +47,7 @@ raftkv doctor --may-stop n2 --wait 10m          wait up to ten minutes until the
     help="With --may-stop: maximum time to wait until the cluster can continue without the member.",
 )
 @flag("--json", "as_json", help="Print JSON, as with -w json.")
-def doctor(
-    ctx: click.Context, arguments: tuple[str, ...], may_stop: str | None, wait_s: float | None, as_json: bool
-) -> None:
+def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s: float | None, as_json: bool) -> None:
     """Find problems that would turn the next failure into an outage.
 
     The command first checks whether the failure of a single host, disk, address or zone would cost the cluster its
@@ -58,14 +57,9 @@ def doctor(
     Exit code 0: no problems; 1: the next failure would have consequences; 2: the next failure would stop the service,
     the service has already stopped, or no member answers.
     """
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("doctor command does not accept argument")
     if wait_s is not None and may_stop is None:
         raise bad_arguments("--wait is for --may-stop")
-    if settings.write_out not in ("simple", "json"):
-        raise unsupported_format(settings.write_out)
-    as_json |= settings.write_out == "json"
+    as_json |= wants_json(settings)
 
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import replacements

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Duration, flag, settings_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Duration, Settings, flag
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -32,18 +32,15 @@ raftkv top --once                               print the state once, for a log 
 PLAIN_WIDTH = 140
 
 
-@command("top", "", examples=EXAMPLES)
+@command("top", examples=EXAMPLES)
+@takes("", "top command does not accept argument")
 @click.option("--interval", type=Duration(), default="1s", show_default=True, help="Refresh interval.")
 @flag(
     "--once",
     help="Print the state once after one interval, and exit; the default if the output is not a terminal.",
 )
-def top(ctx: click.Context, arguments: tuple[str, ...], interval: float, once: bool) -> None:
+def top(settings: Settings, interval: float, once: bool) -> None:
     """Show the live state of the cluster in the terminal. The web page at `/` of every node shows the same state."""
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("top command does not accept argument")
-
     from rich.console import Console
     from rich.live import Live
 

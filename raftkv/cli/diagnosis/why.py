@@ -17,9 +17,9 @@ from typing import Any
 import click
 
 from raftkv.cli.diagnosis.reports import Reports, Survey, listed, text_of, urls_of, without_scheme
-from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, flag, given, settings_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given
 from raftkv.cli.units import parse_time
 from raftkv.diagnosis.why.timeline import Record, merge, parse_record
 from raftkv.errors import RequestError, Unimplemented
@@ -63,7 +63,8 @@ def _moment(text: str) -> float | None:
     return None
 
 
-@command("why", "", examples=EXAMPLES)
+@command("why", examples=EXAMPLES)
+@takes("", "why command does not accept argument")
 @click.option(
     "--since",
     type=Since(),
@@ -88,7 +89,7 @@ def _moment(text: str) -> float | None:
 @flag("--json", "as_json", help="Print JSON, as with -w json.")
 def why(
     ctx: click.Context,
-    arguments: tuple[str, ...],
+    settings: Settings,
     since: float | None,
     last: int | None,
     every_event: bool,
@@ -100,10 +101,6 @@ def why(
     Every node records elections and failures with their evidence. The command merges the records of all members into
     one timeline. The command also works while some nodes are down, and lists them.
     """
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("why command does not accept argument")
-
     from raftkv.cli.diagnosis.why_report import Report, printer
     from raftkv.diagnosis.why.incidents import absences, failovers
     from raftkv.diagnosis.why.narration import REPAIRS

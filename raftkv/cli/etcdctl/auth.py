@@ -5,13 +5,10 @@
 
 from __future__ import annotations
 
-import click
-
 from raftkv.cli.answers import show_text
 from raftkv.cli.clients import caller_of
-from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup
-from raftkv.cli.options import settings_of
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Settings
 from raftkv.pb import paths
 
 EXAMPLES = """
@@ -27,15 +24,12 @@ auth = LazyGroup(
 )
 
 
-@auth.subcommand("enable", "Require a login for every request.", "", examples="raftkv auth enable\n")
-def enable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@auth.subcommand("enable", "Require a login for every request.", examples="raftkv auth enable\n")
+@takes("", "auth enable command does not accept any arguments")
+def enable(settings: Settings) -> None:
     """Require a login for every request. Create the user `root` before you run this command. If necessary, this command
     grants the role `root` to the user `root`.
     """
-    if arguments:
-        raise bad_arguments("auth enable command does not accept any arguments")
-    settings = settings_of(ctx)
-
     from raftkv.cli.printers.users import answer_printer
     from raftkv.errors import ROLE_EXISTS, ROOT_ROLE_NOT_FOUND, RequestError
 
@@ -57,23 +51,21 @@ def enable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     show("Authentication Enabled\n", answer)
 
 
-@auth.subcommand("disable", "Allow every request without a login.", "", examples="raftkv --user root auth disable\n")
-def disable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@auth.subcommand("disable", "Allow every request without a login.", examples="raftkv --user root auth disable\n")
+@takes("", "auth disable command does not accept any arguments")
+def disable(settings: Settings) -> None:
     """Allow every request without a login. The users and roles are kept, but all current logins end."""
-    if arguments:
-        raise bad_arguments("auth disable command does not accept any arguments")
-    show_text(settings_of(ctx), paths.AUTH_DISABLE, "Authentication Disabled\n")
+    show_text(settings, paths.AUTH_DISABLE, "Authentication Disabled\n")
 
 
-@auth.subcommand("status", "Show whether authentication is enabled.", "", examples="raftkv auth status\n")
-def status(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@auth.subcommand("status", "Show whether authentication is enabled.", examples="raftkv auth status\n")
+@takes("", "auth status command does not accept any arguments")
+def status(settings: Settings) -> None:
     """Show whether authentication is enabled, and the auth revision, which increases with every change to users and
     roles.
     """
-    if arguments:
-        raise bad_arguments("auth status command does not accept any arguments")
     show_text(
-        settings_of(ctx),
+        settings,
         paths.AUTH_STATUS,
         lambda answer: f"Authentication Status: {str(answer.enabled).lower()}\nAuthRevision: {answer.authRevision}\n",
     )

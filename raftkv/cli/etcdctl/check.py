@@ -27,8 +27,8 @@ import click
 
 from raftkv.cli.clients import async_client_of
 from raftkv.cli.exits import Exit, Failure
-from raftkv.cli.lazy import Lazy, LazyGroup
-from raftkv.cli.options import Duration, Settings, flag, settings_of
+from raftkv.cli.lazy import Lazy, LazyGroup, takes
+from raftkv.cli.options import Duration, Settings, flag
 from raftkv.errors import RequestError
 
 if TYPE_CHECKING:
@@ -61,7 +61,8 @@ check = LazyGroup(
 )
 
 
-@check.subcommand("perf", "Test whether the cluster is fast enough for a given load.", "", examples=EXAMPLES)
+@check.subcommand("perf", "Test whether the cluster is fast enough for a given load.", examples=EXAMPLES)
+@takes("")  # Extra arguments are ignored, as in etcdctl.
 @click.option(
     "--load",
     default="s",
@@ -74,7 +75,7 @@ check = LazyGroup(
 @flag("--auto-defrag", help="Defragment all servers in --endpoints after the test.")
 def perf(
     ctx: click.Context,
-    arguments: tuple[str, ...],
+    settings: Settings,
     load: str,
     prefix: str,
     duration: float,
@@ -84,8 +85,6 @@ def perf(
     """Write at a limited rate for a minute, and check the throughput and the latency. The command prints PASS if the
     cluster is fast enough; otherwise, it prints FAIL and exits with code 1.
     """
-    del arguments  # Extra arguments are ignored, as in etcdctl.
-    settings = settings_of(ctx)
     chosen = LOADS[size_of(load)]
     times = asyncio.run(_run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag))
     lines, is_fast_enough = judgement(times, chosen)

@@ -21,8 +21,8 @@ import click
 from raftkv.cli.clients import addresses_of, async_client_of, tls_of_settings
 from raftkv.cli.etcdctl.check import check_unused, clean_up, size_of
 from raftkv.cli.exits import Failure
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Settings, flag, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Settings, flag
 from raftkv.errors import RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import SECURE
@@ -41,7 +41,8 @@ class Load:
 LOADS = {"s": Load(10_000, 50), "m": Load(100_000, 200), "l": Load(1_000_000, 500), "xl": Load(3_000_000, 1_000)}
 
 
-@command("datascale", "", examples=EXAMPLES)
+@command("datascale", examples=EXAMPLES)
+@takes("")  # Extra arguments are ignored, as in etcdctl.
 @click.option(
     "--load",
     default="s",
@@ -53,14 +54,10 @@ LOADS = {"s": Load(10_000, 50), "m": Load(100_000, 200), "l": Load(1_000_000, 50
 )
 @flag("--auto-compact", help="Compact the history after the test.")
 @flag("--auto-defrag", help="Defragment all servers in --endpoints after the test.")
-def datascale(
-    ctx: click.Context, arguments: tuple[str, ...], load: str, prefix: str, auto_compact: bool, auto_defrag: bool
-) -> None:
+def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, auto_defrag: bool) -> None:
     """Print how much more memory the first server in --endpoints uses after 10,000 to 3,000,000 key-value pairs of 1
     KiB were written.
     """
-    del arguments  # Extra arguments are ignored, as in etcdctl.
-    settings = settings_of(ctx)
     used_bytes = asyncio.run(_run(settings, LOADS[size_of(load)], prefix.encode(), auto_compact, auto_defrag))
     click.echo(f"PASS: Approximate system memory used : {used_bytes / 1024**2:.2f} MB.")
 

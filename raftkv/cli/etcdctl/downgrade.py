@@ -12,7 +12,7 @@ import click
 
 from raftkv.cli.answers import show_text
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup
+from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import settings_of
 from raftkv.pb import paths
 
@@ -25,26 +25,25 @@ downgrade = LazyGroup(
 
 
 @downgrade.subcommand(
-    "validate",
-    "Check whether the cluster can be downgraded to a version.",
-    "VERSION",
-    examples="raftkv downgrade validate 3.6\n",
+    "validate", "Check whether the cluster can be downgraded to a version.", examples="raftkv downgrade validate 3.6\n"
 )
+@takes("VERSION")
 def validate(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Check whether the cluster can be downgraded to an older version of etcd."""
     _do(ctx, "validate", _version(arguments))
 
 
-@downgrade.subcommand("enable", "Start a downgrade to a version.", "VERSION", examples="raftkv downgrade enable 3.6\n")
+@downgrade.subcommand("enable", "Start a downgrade to a version.", examples="raftkv downgrade enable 3.6\n")
+@takes("VERSION")
 def enable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Start a downgrade to an older version of etcd."""
     _do(ctx, "enable", _version(arguments))
 
 
-@downgrade.subcommand("cancel", "Cancel a downgrade.", "", examples="raftkv downgrade cancel\n")
-def cancel(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@downgrade.subcommand("cancel", "Cancel a downgrade.", examples="raftkv downgrade cancel\n")
+@takes("")  # Extra arguments are ignored, as in etcdctl.
+def cancel(ctx: click.Context) -> None:
     """Cancel a downgrade to an older version of etcd. The command also succeeds if there is no downgrade to cancel."""
-    del arguments  # Extra arguments are ignored, as in etcdctl.
     _do(ctx, "cancel", "")
 
 

@@ -9,13 +9,11 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from raftkv.cli.answers import call
 from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Settings, flag, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Settings, flag
 from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
 from raftkv.pb import paths
 
@@ -28,15 +26,13 @@ raftkv elect -l primary                         show the current leader and all 
 """
 
 
-@command("elect", "NAME [PROPOSAL]", examples=EXAMPLES)
+@command("elect", examples=EXAMPLES)
+@takes("NAME [PROPOSAL]", "elect takes one election name argument and an optional proposal argument")
 @flag("-l", "--listen", help="Show the leaders of the election without taking part in it.")
-def elect(ctx: click.Context, /, arguments: tuple[str, ...], listen: bool) -> None:
+def elect(settings: Settings, arguments: tuple[str, ...], listen: bool) -> None:
     """Take part in the election NAME with the value PROPOSAL. After being elected, stay the leader until Ctrl-C. With
     -l, show the current leader's proposal, and the proposals of all later leaders.
     """
-    settings = settings_of(ctx)
-    if not 1 <= len(arguments) <= 2:
-        raise bad_arguments("elect takes one election name argument and an optional proposal argument")
     if len(arguments) == 1 and not listen:
         raise bad_arguments("no proposal argument but -l not set")
     if len(arguments) == 2 and listen:

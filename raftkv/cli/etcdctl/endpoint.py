@@ -15,8 +15,8 @@ import click
 
 from raftkv.cli.answers import call, call_each
 from raftkv.cli.clients import caller_of
-from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
-from raftkv.cli.lazy import LazyGroup
+from raftkv.cli.exits import AlreadyReported, Failure
+from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, given, settings_of, shared_flag
 from raftkv.errors import PermissionDenied, RequestError
 from raftkv.pb import paths
@@ -52,18 +52,18 @@ endpoint = LazyGroup(
 @endpoint.subcommand(
     "status",
     "Show the version, database size, leader, Raft term and log indexes of each server.",
-    "",
     examples=STATUS_EXAMPLES,
     shared_options=CLUSTER,
 )
-def status(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@takes("", "endpoint status command does not accept argument")
+def status(ctx: click.Context) -> None:
     """Show the version, database size, leader, Raft term and log indexes of each server.
 
     The simple format has these columns: endpoint, ID, version, database size, leader?, learner?, Raft term, index,
     applied index, errors, storage version, size in use, percentage not in use, quota, downgrade target version,
     downgrading?
     """
-    settings = _settings(ctx, arguments, "status")
+    settings = endpoints_of(ctx)
 
     from raftkv.cli.printers import EndpointStatus, printer
 
@@ -77,15 +77,15 @@ def status(ctx: click.Context, arguments: tuple[str, ...]) -> None:
 @endpoint.subcommand(
     "health",
     "Check that each server can complete a linearizable read.",
-    "",
     examples=HEALTH_EXAMPLES,
     shared_options=CLUSTER,
 )
-def health(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@takes("", "endpoint health command does not accept argument")
+def health(ctx: click.Context) -> None:
     """Check that each server completes a linearizable read, and that no alarm is active. The exit code is 1 if a server
     is unhealthy.
     """
-    settings = _settings(ctx, arguments, "health")
+    settings = endpoints_of(ctx)
 
     from raftkv.cli.printers import EndpointHealth, printer
     from raftkv.net.caller import ask_all
@@ -108,17 +108,16 @@ def health(ctx: click.Context, arguments: tuple[str, ...]) -> None:
         raise Failure("unhealthy cluster")
 
 
-@endpoint.subcommand(
-    "hashkv", "Show the hash of each server's data.", "", examples=HASHKV_EXAMPLES, shared_options=CLUSTER
-)
+@endpoint.subcommand("hashkv", "Show the hash of each server's data.", examples=HASHKV_EXAMPLES, shared_options=CLUSTER)
+@takes("", "endpoint hashkv command does not accept argument")
 @click.option(
     "--rev", type=Integer(), default="0", help="Revision up to which the data is hashed; 0: the latest revision."
 )
-def hashkv(ctx: click.Context, arguments: tuple[str, ...], rev: int) -> None:
+def hashkv(ctx: click.Context, rev: int) -> None:
     """Show a hash of the keys and their history on each server. Two servers whose hashes are equal at the same revision
     have the same data.
     """
-    settings = _settings(ctx, arguments, "hashkv")
+    settings = endpoints_of(ctx)
 
     from raftkv.cli.printers import EndpointHash, printer
 
@@ -145,18 +144,9 @@ def _trouble_of(caller: Caller) -> str:
     return f"Active Alarm(s): {' '.join(names)}" if names else ""
 
 
-def _settings(ctx: click.Context, arguments: tuple[str, ...], command: str) -> Settings:
-    """Return the global flags, whose attribute `endpoints` contains the endpoints that the command must use."""
+def endpoints_of(ctx: click.Context) -> Settings:
+    """Return the global flags. With --cluster, their endpoints are the client URLs of all members."""
     settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments(f"endpoint {command} command does not accept argument")
-    return endpoints_of(ctx, settings)
-
-
-def endpoints_of(ctx: click.Context, settings: Settings) -> Settings:
-    """Return the global flags. With --cluster, the endpoints in the global flags are replaced by the client URLs of all
-    members.
-    """
     if not given(ctx).get("cluster"):
         return settings
     try:

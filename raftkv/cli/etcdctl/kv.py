@@ -10,8 +10,8 @@ import click
 from raftkv.cli.answers import call, show_answer
 from raftkv.cli.etcdctl import requests
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Integer, OneOf, flag, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Integer, OneOf, Settings, flag
 from raftkv.pb import paths, rpc_pb2
 
 PUT_EXAMPLES = """
@@ -41,7 +41,8 @@ raftkv compaction 1234 --physical --command-timeout 1m
 """
 
 
-@command("put", "KEY [VALUE]", examples=PUT_EXAMPLES)
+@command("put", examples=PUT_EXAMPLES)
+@takes("KEY [VALUE]")
 @click.option(
     "--lease",
     type=Integer(base=16, what="a lease ID in hexadecimal"),
@@ -51,18 +52,18 @@ raftkv compaction 1234 --physical --command-timeout 1m
 @flag("--prev-kv", help="Also print the previous key-value pair.")
 @flag("--ignore-value", help="Update the key without changing its value.")
 @flag("--ignore-lease", help="Update the key without changing its lease.")
-def put(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) -> None:
+def put(settings: Settings, arguments: tuple[str, ...], **options: Any) -> None:
     """Store a value under a key.
 
     If VALUE is not given, the value is read from stdin. Write '--' before a value that begins with '-'.
     """
-    settings = settings_of(ctx)
     from_stdin = len(arguments) == 1 and not options["ignore_value"]
     request = requests.put_request(arguments, stdin_value=sys.stdin.buffer.read() if from_stdin else b"", **options)
     show_answer(settings, "put", paths.PUT, request)
 
 
-@command("get", "KEY [RANGE_END]", examples=GET_EXAMPLES)
+@command("get", examples=GET_EXAMPLES)
+@takes("KEY [RANGE_END]")
 @flag("--prefix", help="Get all keys with the prefix KEY.")
 @flag("--from-key", help="Get all keys greater than or equal to KEY, compared byte by byte.")
 @click.option("--limit", type=Integer(), default="0", help="Maximum number of keys to return; 0: no limit.")
@@ -112,10 +113,9 @@ def put(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) -> No
     help="Read with the RangeStream method, which needs less memory on the server, but returns keys in key order only.",
 )
 def get(
-    ctx: click.Context, /, arguments: tuple[str, ...], print_value_only: bool, raw: bool, stream: bool, **options: Any
+    settings: Settings, arguments: tuple[str, ...], print_value_only: bool, raw: bool, stream: bool, **options: Any
 ) -> None:
     """Get a key, or the keys from KEY up to RANGE_END (exclusive)."""
-    settings = settings_of(ctx)
     request = requests.range_request(arguments, **options)
     if print_value_only and settings.write_out != "simple":
         raise bad_arguments("print-value-only is only for `--write-out=simple`")
@@ -131,7 +131,8 @@ def _print_raw(response: rpc_pb2.RangeResponse) -> None:
     sys.stdout.buffer.writelines(one.value for one in response.kvs)
 
 
-@command("del", "KEY [RANGE_END]", examples=DEL_EXAMPLES)
+@command("del", examples=DEL_EXAMPLES)
+@takes("KEY [RANGE_END]")
 @flag("--prefix", help="Delete all keys with the prefix KEY.")
 @flag("--from-key", help="Delete all keys greater than or equal to KEY, compared byte by byte.")
 @flag("--prev-kv", help="Also print the deleted keys and their values.")
@@ -139,21 +140,18 @@ def _print_raw(response: rpc_pb2.RangeResponse) -> None:
     "--range",
     help="No effect; in etcdctl, this flag skips the waiting time before a range is deleted.",
 )
-def delete(ctx: click.Context, /, arguments: tuple[str, ...], **options: Any) -> None:
+def delete(settings: Settings, arguments: tuple[str, ...], **options: Any) -> None:
     """Delete a key, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys."""
-    settings = settings_of(ctx)
     options.pop("range")
     request = requests.delete_request(arguments, **options)
     show_answer(settings, "delete", paths.DELETE_RANGE, request)
 
 
-@command("compaction", "REVISION", examples=COMPACTION_EXAMPLES)
+@command("compaction", examples=COMPACTION_EXAMPLES)
+@takes("REVISION", "compaction command needs 1 argument")
 @flag("--physical", help="Wait until the old revisions are removed from disk.")
-def compaction(ctx: click.Context, /, arguments: tuple[str, ...], physical: bool) -> None:
+def compaction(ctx: click.Context, settings: Settings, arguments: tuple[str, ...], physical: bool) -> None:
     """Delete old versions of all keys before REVISION. Reads and watches at revisions before REVISION then fail."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("compaction command needs 1 argument")
     revision = Integer(what="a revision").convert(arguments[0], ctx.command.params[0], ctx)
     call(settings, paths.COMPACT, revision=revision, physical=physical)
     click.echo(f"compacted revision {revision}")

@@ -12,8 +12,8 @@ from raftkv.cli.answers import call, call_each
 from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.member import id_of
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Settings, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Settings
 from raftkv.errors import RequestError
 from raftkv.pb import paths, rpc_pb2
 
@@ -31,7 +31,8 @@ than this timeout.
 """
 
 
-@command("move-leader", "[NAME|MEMBER_ID]", examples=EXAMPLES)
+@command("move-leader", examples=EXAMPLES)
+@takes("[NAME|MEMBER_ID]")
 @click.option(
     "--to",
     "successor",
@@ -39,12 +40,11 @@ than this timeout.
     metavar="NAME|ID",
     help="Name or hexadecimal ID of the member that becomes the leader.",
 )
-def move_leader(ctx: click.Context, arguments: tuple[str, ...], successor: str | None) -> None:
+def move_leader(settings: Settings, arguments: tuple[str, ...], successor: str | None) -> None:
     """Transfer leadership to another member. Client requests wait during the transfer, and do not fail.
 
     By default, the most up-to-date healthy follower becomes the leader.
     """
-    settings = settings_of(ctx)
     if len(arguments) > 1 or (arguments and successor):
         raise bad_arguments("move-leader command needs 1 argument")
 

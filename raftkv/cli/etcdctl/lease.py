@@ -17,8 +17,8 @@ from raftkv.cli import goformat
 from raftkv.cli.answers import call, show_answer
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
-from raftkv.cli.lazy import LazyGroup
-from raftkv.cli.options import flag, settings_of
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Settings, flag
 from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
 from raftkv.pb import paths
 
@@ -47,12 +47,10 @@ lease = LazyGroup(
 )
 
 
-@lease.subcommand("grant", "Create a lease with a TTL in seconds.", "TTL", examples=GRANT_EXAMPLES)
-def lease_grant(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@lease.subcommand("grant", "Create a lease with a TTL in seconds.", examples=GRANT_EXAMPLES)
+@takes("TTL", "lease grant command needs TTL argument")
+def lease_grant(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Create a lease that expires after TTL seconds unless it is renewed. Prints the ID of the new lease."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("lease grant command needs TTL argument")
     try:
         ttl = goformat.parse_int(arguments[0])
     except ValueError as error:
@@ -61,14 +59,10 @@ def lease_grant(ctx: click.Context, arguments: tuple[str, ...]) -> None:
         show_answer(settings, "lease_grant", paths.LEASE_GRANT, TTL=ttl)
 
 
-@lease.subcommand(
-    "revoke", "Revoke a lease, and delete the keys that are attached to it.", "LEASE_ID", examples=REVOKE_EXAMPLES
-)
-def lease_revoke(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@lease.subcommand("revoke", "Revoke a lease, and delete the keys that are attached to it.", examples=REVOKE_EXAMPLES)
+@takes("LEASE_ID", "lease revoke command needs 1 argument")
+def lease_revoke(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Revoke a lease now, and delete the keys that are attached to it."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("lease revoke command needs 1 argument")
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import LeaseRevoked, printer
@@ -79,14 +73,12 @@ def lease_revoke(ctx: click.Context, arguments: tuple[str, ...]) -> None:
 
 
 @lease.subcommand(
-    "timetolive", "Show the remaining time to live (TTL) and the keys of a lease.", "LEASE_ID", examples=TIME_EXAMPLES
+    "timetolive", "Show the remaining time to live (TTL) and the keys of a lease.", examples=TIME_EXAMPLES
 )
+@takes("LEASE_ID", "lease timetolive command needs lease ID as argument")
 @flag("--keys", help="Also show the keys that are attached to the lease.")
-def lease_timetolive(ctx: click.Context, arguments: tuple[str, ...], keys: bool) -> None:
+def lease_timetolive(settings: Settings, arguments: tuple[str, ...], keys: bool) -> None:
     """Show the granted and the remaining time to live (TTL) of a lease."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("lease timetolive command needs lease ID as argument")
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import LeaseTime, printer
@@ -95,17 +87,13 @@ def lease_timetolive(ctx: click.Context, arguments: tuple[str, ...], keys: bool)
     show(LeaseTime(response=call(settings, paths.LEASE_TIME_TO_LIVE, ID=lease_id, keys=keys), with_keys=keys))
 
 
-@lease.subcommand(
-    "keep-alive", "Renew a lease until it expires or is revoked.", "LEASE_ID", examples=KEEP_ALIVE_EXAMPLES
-)
+@lease.subcommand("keep-alive", "Renew a lease until it expires or is revoked.", examples=KEEP_ALIVE_EXAMPLES)
+@takes("LEASE_ID", "lease keep-alive command needs lease ID as argument")
 @flag("--once", help="Renew the lease once, and exit.")
-def lease_keep_alive(ctx: click.Context, arguments: tuple[str, ...], once: bool) -> None:
+def lease_keep_alive(settings: Settings, arguments: tuple[str, ...], once: bool) -> None:
     """Renew a lease three times per TTL until the lease expires or is revoked. If no server answers, the renewal is
     repeated until the TTL has passed.
     """
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("lease keep-alive command needs lease ID as argument")
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import printer
@@ -141,11 +129,10 @@ def renewed(caller: Caller, lease_id: int, expires_at: float) -> Any:
         time.sleep(RETRY_S)
 
 
-@lease.subcommand("list", "List all leases.", "", examples=LIST_EXAMPLES)
-def lease_list(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@lease.subcommand("list", "List all leases.", examples=LIST_EXAMPLES)
+@takes("")  # Extra arguments are ignored, as in etcdctl.
+def lease_list(settings: Settings) -> None:
     """List the IDs of all leases."""
-    del arguments  # Extra arguments are ignored, as in etcdctl.
-    settings = settings_of(ctx)
     show_answer(settings, "lease_list", paths.LEASE_LEASES)
 
 

@@ -18,9 +18,9 @@ import click
 from raftkv.cli import goformat
 from raftkv.cli.answers import call
 from raftkv.cli.clients import client_of
-from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Integer, settings_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Integer, Settings
 from raftkv.cli.signals import (
     DEFAULT_TTL_S,
     Interrupted,
@@ -53,14 +53,15 @@ class CommandFailed(Failure):
         return self._status
 
 
-@command("lock", "NAME [COMMAND [ARG]...]", examples=EXAMPLES)
+@command("lock", examples=EXAMPLES)
+@takes("NAME [COMMAND [ARG]...]", "lock takes a lock name argument and an optional command to execute")
 @click.option(
     "--ttl",
     type=Integer(minimum=-(2**63)),
     default="10",
     help="Number of seconds after which the lock is released if its holder dies (TTL of its lease).",
 )
-def lock(ctx: click.Context, /, arguments: tuple[str, ...], ttl: int) -> None:
+def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
     """Acquire a distributed lock, which only one client can hold at a time. Waiting clients get the lock in the order
     of their requests.
 
@@ -69,10 +70,6 @@ def lock(ctx: click.Context, /, arguments: tuple[str, ...], ttl: int) -> None:
     ETCD_LOCK_REV is a fencing token, which increases with every new holder of the lock. A system that COMMAND writes to
     can reject requests with an older fencing token.
     """
-    settings = settings_of(ctx)
-    if not arguments:
-        raise bad_arguments("lock takes a lock name argument and an optional command to execute")
-
     from raftkv.cli.printers import printer
 
     show = printer(settings, "get")

@@ -15,10 +15,10 @@ import click
 from raftkv.cli.answers import call, show_answer
 from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.endpoint import CLUSTER, endpoints_of
-from raftkv.cli.exits import AlreadyReported, bad_arguments
+from raftkv.cli.exits import AlreadyReported
 from raftkv.cli.goformat import duration
-from raftkv.cli.lazy import LazyGroup, command
-from raftkv.cli.options import settings_of
+from raftkv.cli.lazy import LazyGroup, command, takes
+from raftkv.cli.options import Settings
 from raftkv.errors import Outcome, RequestError
 from raftkv.pb import paths, rpc_pb2
 
@@ -38,22 +38,17 @@ alarm = LazyGroup(
 )
 
 
-@alarm.subcommand("list", "List active alarms.", "", examples=LIST_EXAMPLES)
-def alarm_list(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@alarm.subcommand("list", "List active alarms.", examples=LIST_EXAMPLES)
+@takes("", "alarm list command accepts no arguments")
+def alarm_list(settings: Settings) -> None:
     """List the active alarms (NOSPACE or CORRUPT), and the member that has raised each of them."""
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("alarm list command accepts no arguments")
     show_answer(settings, "alarm", paths.ALARM)
 
 
-@alarm.subcommand("disarm", "Clear all alarms.", "", examples=DISARM_EXAMPLES)
-def alarm_disarm(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@alarm.subcommand("disarm", "Clear all alarms.", examples=DISARM_EXAMPLES)
+@takes("", "alarm disarm command accepts no arguments")
+def alarm_disarm(settings: Settings) -> None:
     """Clear all active alarms, and print them. A node raises an alarm again if its cause remains."""
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("alarm disarm command accepts no arguments")
-
     from raftkv.cli.printers import printer
 
     show = printer(settings, "alarm")
@@ -67,23 +62,23 @@ def alarm_disarm(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     show(ended)
 
 
-@command("defrag", "", examples=DEFRAG_EXAMPLES, shared_options=CLUSTER)
+@command("defrag", examples=DEFRAG_EXAMPLES, shared_options=CLUSTER)
+@takes("")  # Extra arguments are ignored, as in etcdctl.
 @click.option(
     "--data-dir", default="", metavar="DIR", help="Defragment the database in this data directory of a stopped server."
 )
-def defrag(ctx: click.Context, arguments: tuple[str, ...], data_dir: str) -> None:
+def defrag(ctx: click.Context, data_dir: str) -> None:
     """Defragment the database of each server, one server after the other: return its free pages to the file system.
 
     A server does not answer requests while it defragments its database. A leader transfers its leadership before it
     defragments its database. If a server does not finish within --command-timeout, the remaining servers are left out.
     """
-    del arguments  # Extra arguments are ignored, as in etcdctl.
     if data_dir:
         from raftkv.server.startup.restoring import defragment_data_dir
 
         defragment_data_dir(Path(data_dir))
         return
-    settings = endpoints_of(ctx, settings_of(ctx))
+    settings = endpoints_of(ctx)
     failures = 0
     for done, address in enumerate(settings.endpoints, 1):
         began = time.monotonic()

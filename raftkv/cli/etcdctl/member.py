@@ -16,8 +16,8 @@ import click
 from raftkv.cli.answers import call
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import Lazy, LazyGroup
-from raftkv.cli.options import OneOf, Settings, flag, settings_of
+from raftkv.cli.lazy import Lazy, LazyGroup, takes
+from raftkv.cli.options import OneOf, Settings, flag
 from raftkv.errors import RequestError
 from raftkv.pb import paths
 
@@ -44,15 +44,15 @@ member = LazyGroup(
 )
 
 
-@member.subcommand("add", "Add a member, and print the settings with which to start it.", "NAME", examples=ADD_EXAMPLES)
+@member.subcommand("add", "Add a member, and print the settings with which to start it.", examples=ADD_EXAMPLES)
+@takes("NAME")
 @click.option("--peer-urls", default="", metavar="URLS", help="Peer URLs of the new member.")
 @flag("--learner", help="Add the member as a learner, which does not vote until it is promoted.")
-def member_add(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str, learner: bool) -> None:
+def member_add(settings: Settings, arguments: tuple[str, ...], peer_urls: str, learner: bool) -> None:
     """Add a member, and print the settings with which to start it.
 
     Start the new node with an empty data directory and --initial-cluster-state existing.
     """
-    settings = settings_of(ctx)
     if len(arguments) < 1:
         raise bad_arguments("member name not provided")
     if len(arguments) > 1:
@@ -69,36 +69,35 @@ def member_add(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str, l
     show(MemberAdded(name=arguments[0], response=response))
 
 
-@member.subcommand("remove", "Remove a member from the cluster.", "NAME|MEMBER_ID", examples=REMOVE_EXAMPLES)
-def member_remove(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@member.subcommand("remove", "Remove a member from the cluster.", examples=REMOVE_EXAMPLES)
+@takes("NAME|MEMBER_ID", "member ID is not provided")
+def member_remove(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Remove a member from the cluster. If the node of the removed member is running, it stops. A removed node that is
     not running stops after its next start.
     """
-    settings = settings_of(ctx)
-    _change(settings, "member_remove", arguments, paths.MEMBER_REMOVE)
+    _change(settings, "member_remove", arguments[0], paths.MEMBER_REMOVE)
 
 
-@member.subcommand("update", "Change a member's peer URLs.", "NAME|MEMBER_ID", examples=UPDATE_EXAMPLES)
+@member.subcommand("update", "Change a member's peer URLs.", examples=UPDATE_EXAMPLES)
+@takes("NAME|MEMBER_ID", "member ID is not provided")
 @click.option("--peer-urls", default="", metavar="URLS", help="New peer URLs of the member.")
-def member_update(ctx: click.Context, arguments: tuple[str, ...], peer_urls: str) -> None:
+def member_update(settings: Settings, arguments: tuple[str, ...], peer_urls: str) -> None:
     """Change the peer URLs of a member, before you restart the member with the new URLs."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("member ID is not provided")
     if not peer_urls:
         raise bad_arguments("member peer urls not provided")
     urls = checked_urls(peer_urls)
-    _change(settings, "member_update", arguments, paths.MEMBER_UPDATE, peerURLs=urls)
+    _change(settings, "member_update", arguments[0], paths.MEMBER_UPDATE, peerURLs=urls)
 
 
-@member.subcommand("promote", "Promote a learner to a voting member.", "NAME|MEMBER_ID", examples=PROMOTE_EXAMPLES)
-def member_promote(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@member.subcommand("promote", "Promote a learner to a voting member.", examples=PROMOTE_EXAMPLES)
+@takes("NAME|MEMBER_ID", "member ID is not provided")
+def member_promote(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Promote a learner to a voting member. A learner can only be promoted after it has caught up with the leader."""
-    settings = settings_of(ctx)
-    _change(settings, "member_promote", arguments, paths.MEMBER_PROMOTE)
+    _change(settings, "member_promote", arguments[0], paths.MEMBER_PROMOTE)
 
 
-@member.subcommand("list", "List members with ID, status, name and addresses.", "", examples=LIST_EXAMPLES)
+@member.subcommand("list", "List members with ID, status, name and addresses.", examples=LIST_EXAMPLES)
+@takes("", "member list command does not accept argument")
 @click.option(
     "--consistency",
     type=OneOf("l", "s"),
@@ -106,12 +105,8 @@ def member_promote(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     help="Read consistency: s (the member list of this server, even if there is no leader) or l "
     "(linearizable).  [default: s]",
 )
-def member_list(ctx: click.Context, arguments: tuple[str, ...], consistency: str) -> None:
+def member_list(settings: Settings, consistency: str) -> None:
     """List the members with ID, status, name, peer URLs, client URLs, and whether they are learners."""
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("member list command does not accept argument")
-
     from raftkv.cli.printers import printer
 
     show = printer(settings, "member_list")
@@ -138,16 +133,14 @@ def _tell_next_change(settings: Settings, caller: Caller) -> None:
 member.lazy["replace"] = Lazy("etcdctl.member_replace", "member_replace", "Replace a failed member by a new member.")
 
 
-def _change(settings: Settings, kind: str, arguments: Sequence[str], path: str, **fields: Any) -> None:
-    """Change the member that is named in the arguments, and print the server's response."""
+def _change(settings: Settings, kind: str, name: str, path: str, **fields: Any) -> None:
+    """Change the member with this name or ID, and print the server's response."""
     from raftkv.cli.printers import MemberChanged, printer
 
-    if len(arguments) != 1:
-        raise bad_arguments("member ID is not provided")
     show = printer(settings, kind)  # An unsupported output format is rejected here, before any change.
     with caller_of(settings) as caller:
         # A server that lags behind might not list a new member yet.
-        node = id_of(arguments[0], caller.call(paths.MEMBER_LIST, linearizable=True).members)
+        node = id_of(name, caller.call(paths.MEMBER_LIST, linearizable=True).members)
         response = caller.call(path, ID=node, **fields)
     warn_of_plain_urls(fields.get("peerURLs", ()), response.members)
     show(MemberChanged(member=node, response=response))

@@ -12,8 +12,8 @@ import click
 from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.member import checked_urls, id_of, warn_of_plain_urls
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Duration, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Duration, Settings
 from raftkv.errors import (
     LEARNER_NOT_READY,
     NOT_A_LEARNER,
@@ -35,7 +35,8 @@ raftkv member replace n3 --wait 5m              wait up to five minutes until th
 LOOK_AGAIN_S = 1.0
 
 
-@command("replace", "NAME|MEMBER_ID", examples=EXAMPLES)
+@command("replace", examples=EXAMPLES)
+@takes("NAME|MEMBER_ID", "member name or ID is not provided")
 @click.option(
     "--name", default="", metavar="NAME", help="Name of the new member.  [default: the name of the old member]"
 )
@@ -53,17 +54,13 @@ LOOK_AGAIN_S = 1.0
     help="Add the new member as a learner, wait up to this time until it has caught up, and promote it to a voter.",
 )
 def member_replace(
-    ctx: click.Context, arguments: tuple[str, ...], name: str, peer_urls: str, wait_s: float | None
+    settings: Settings, arguments: tuple[str, ...], name: str, peer_urls: str, wait_s: float | None
 ) -> None:
     """Remove a member, add a new member in its place, and print the settings with which to start the new member.
 
     Start the new member with an empty data directory, because it cannot use the data of the old member. With --wait,
     the new member is added as a learner, and becomes a voter as soon as it has started and caught up.
     """
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("member name or ID is not provided")
-
     from raftkv.cli.printers import MemberAdded, MemberChanged, printer
 
     show_removed, show_added = printer(settings, "member_remove"), printer(settings, "member_add")

@@ -19,8 +19,8 @@ import click
 
 from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Exit, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Endpoints, Flag, Integer, flag, password_of, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Endpoints, Flag, Integer, Settings, flag, password_of
 
 if TYPE_CHECKING:
     from raftkv.client import Client, TxnOperation, WatchEvent
@@ -36,7 +36,8 @@ OPERATIONS_MAX = 128
 """Maximum number of operations in a transaction, with the default flags of a server."""
 
 
-@command("make-mirror", "DESTINATION", examples=EXAMPLES)
+@command("make-mirror", examples=EXAMPLES)
+@takes("DESTINATION", "make-mirror takes one destination argument")
 @click.option("--prefix", default="", help="Mirror only the keys with this prefix.  [default: all keys]")
 @click.option(
     "--rev",
@@ -69,6 +70,7 @@ OPERATIONS_MAX = 128
 )
 def make_mirror(
     ctx: click.Context,
+    settings: Settings,
     arguments: tuple[str, ...],
     prefix: str,
     rev: int,
@@ -86,9 +88,6 @@ def make_mirror(
 
     Every 30 seconds, the number of mirrored keys is printed.
     """
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("make-mirror takes one destination argument")
     if no_dest_prefix and dest_prefix:
         raise bad_arguments("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
 

@@ -9,12 +9,10 @@ import os
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-import click
-
 from raftkv.cli.answers import show_text
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup
-from raftkv.cli.options import flag, settings_of
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Settings, flag
 from raftkv.pb import paths
 
 if TYPE_CHECKING:
@@ -34,50 +32,44 @@ role = LazyGroup(
 )
 
 
-@role.subcommand("add", "Add a role.", "ROLE", examples="raftkv role add readers\n")
-def add(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@role.subcommand("add", "Add a role.", examples="raftkv role add readers\n")
+@takes("ROLE", "role add command requires role name as its argument")
+def add(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Add a role without permissions."""
-    if len(arguments) != 1:
-        raise bad_arguments("role add command requires role name as its argument")
-    show_text(settings_of(ctx), paths.ROLE_ADD, f"Role {arguments[0]} created\n", name=arguments[0])
+    show_text(settings, paths.ROLE_ADD, f"Role {arguments[0]} created\n", name=arguments[0])
 
 
-@role.subcommand(
-    "delete", "Delete a role, and revoke it from all users.", "ROLE", examples="raftkv role delete readers\n"
-)
-def delete(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@role.subcommand("delete", "Delete a role, and revoke it from all users.", examples="raftkv role delete readers\n")
+@takes("ROLE", "role delete command requires role name as its argument")
+def delete(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Delete a role, and revoke it from all users."""
-    if len(arguments) != 1:
-        raise bad_arguments("role delete command requires role name as its argument")
-    show_text(settings_of(ctx), paths.ROLE_DELETE, f"Role {arguments[0]} deleted\n", role=arguments[0])
+    show_text(settings, paths.ROLE_DELETE, f"Role {arguments[0]} deleted\n", role=arguments[0])
 
 
-@role.subcommand("get", "Show a role's permissions.", "ROLE", examples="raftkv role get readers\n")
-def get(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@role.subcommand("get", "Show a role's permissions.", examples="raftkv role get readers\n")
+@takes("ROLE", "role get command requires role name as its argument")
+def get(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Show the permissions of a role."""
-    if len(arguments) != 1:
-        raise bad_arguments("role get command requires role name as its argument")
     name = arguments[0]
-    show_text(settings_of(ctx), paths.ROLE_GET, lambda answer: described(name, answer.perm), role=name)
+    show_text(settings, paths.ROLE_GET, lambda answer: described(name, answer.perm), role=name)
 
 
-@role.subcommand("list", "List roles.", "", examples="raftkv role list\n")
-def list_roles(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@role.subcommand("list", "List roles.", examples="raftkv role list\n")
+@takes("", "role list command requires no arguments")
+def list_roles(settings: Settings) -> None:
     """List the roles."""
-    if arguments:
-        raise bad_arguments("role list command requires no arguments")
-    show_text(settings_of(ctx), paths.ROLE_LIST, lambda answer: "".join(f"{name}\n" for name in answer.roles))
+    show_text(settings, paths.ROLE_LIST, lambda answer: "".join(f"{name}\n" for name in answer.roles))
 
 
 @role.subcommand(
     "grant-permission",
     "Grant a role the permission to read or write keys.",
-    "ROLE read|write|readwrite KEY [RANGE_END]",
     examples="raftkv role grant-permission readers read config/ --prefix\nraftkv role grant-permission writers readwrite a b\n",
 )
+@takes("ROLE read|write|readwrite KEY [RANGE_END]")
 @flag("--prefix", help="Grant the permission for all keys with the prefix KEY.")
 @flag("--from-key", help="Grant the permission for KEY and all greater keys.")
-def grant_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
+def grant_permission(settings: Settings, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
     """Allow a role to read keys, to write keys, or both. If the role already has a permission for the same range, the
     new permission replaces it.
     """
@@ -88,18 +80,18 @@ def grant_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: boo
         raise bad_arguments(f"invalid permission type: {kind}; allowed: {', '.join(KINDS).lower()}")
     key, range_end = _range(keys, prefix=prefix, from_key=from_key)
     perm = {"permType": kind.upper(), "key": key, "range_end": range_end}
-    show_text(settings_of(ctx), paths.ROLE_GRANT_PERMISSION, f"Role {name} updated\n", name=name, perm=perm)
+    show_text(settings, paths.ROLE_GRANT_PERMISSION, f"Role {name} updated\n", name=name, perm=perm)
 
 
 @role.subcommand(
     "revoke-permission",
     "Revoke a permission of a role.",
-    "ROLE KEY [RANGE_END]",
     examples="raftkv role revoke-permission readers config/ --prefix\n",
 )
+@takes("ROLE KEY [RANGE_END]")
 @flag("--prefix", help="Revoke the permission for all keys with the prefix KEY.")
 @flag("--from-key", help="Revoke the permission for KEY and all greater keys.")
-def revoke_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
+def revoke_permission(settings: Settings, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
     """Revoke the permission of a role for a key or a range. The range must be the one for which the permission was
     granted, because a part of a range cannot be revoked.
     """
@@ -110,7 +102,7 @@ def revoke_permission(ctx: click.Context, arguments: tuple[str, ...], prefix: bo
 
     shown = f"key {_text(key)}" if not range_end else f"range {_shown(key, range_end)}"
     show_text(
-        settings_of(ctx),
+        settings,
         paths.ROLE_REVOKE_PERMISSION,
         f"Permission of {shown} is revoked from role {name}\n",
         role=name,

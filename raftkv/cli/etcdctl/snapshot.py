@@ -20,7 +20,7 @@ import click
 from raftkv.cli.answers import call
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
-from raftkv.cli.lazy import LazyGroup
+from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.errors import DataLoss, DeadlineExceeded, RequestError
 from raftkv.pb import paths
@@ -44,14 +44,15 @@ snapshot = LazyGroup(
 )
 
 
-@snapshot.subcommand("save", "Save a snapshot of one server to a file.", "FILE", examples=SAVE_EXAMPLES)
+@snapshot.subcommand("save", "Save a snapshot of one server to a file.", examples=SAVE_EXAMPLES)
+@takes("FILE", "snapshot save expects one argument")
 @click.option(
     "--data-dir",
     default="",
     metavar="DIR",
     help="Save a snapshot from DIR, the data directory of a stopped server, instead of a running server.",
 )
-def save(ctx: click.Context, arguments: tuple[str, ...], data_dir: str) -> None:
+def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
     """Save a snapshot of one server to FILE, and check its digest. If the command fails, it removes the incomplete
     file.
 
@@ -59,10 +60,6 @@ def save(ctx: click.Context, arguments: tuple[str, ...], data_dir: str) -> None:
     leader are tried first. With --data-dir, the snapshot is made from the files of a stopped server, including its log,
     and has every write that this server has stored.
     """
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("snapshot save expects one argument")
-
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete file.
     path = Path(arguments[0])
     version = ""
@@ -159,12 +156,9 @@ def _file_errors(path: Path) -> Iterator[None]:
 
 
 @snapshot.subcommand(
-    "restore",
-    "Create the data directory of a new member from a snapshot.",
-    "FILE",
-    examples=RESTORE_EXAMPLES,
-    extra="server",
+    "restore", "Create the data directory of a new member from a snapshot.", examples=RESTORE_EXAMPLES, extra="server"
 )
+@takes("FILE", "snapshot restore requires exactly one argument")
 @click.option("--data-dir", default="", metavar="DIR", help="Data directory to create.  [default: NAME.raftkv]")
 @click.option("--name", default="default", metavar="NAME", help="Name of this member.  [default: default]")
 @click.option(
@@ -230,8 +224,6 @@ def restore(
     number given to --bump-revision must be larger than the number of revisions since the snapshot.
     """
     settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("snapshot restore requires exactly one argument")
     if bool(bump_revision) != mark_compacted:
         given, missing = (
             ("--mark-compacted", "--bump-revision") if mark_compacted else ("--bump-revision", "--mark-compacted")
@@ -263,17 +255,11 @@ def restore(
 
 
 @snapshot.subcommand(
-    "status",
-    "Verify a snapshot file, and show its hash, revision and size.",
-    "FILE",
-    examples=STATUS_EXAMPLES,
-    extra="server",
+    "status", "Verify a snapshot file, and show its hash, revision and size.", examples=STATUS_EXAMPLES, extra="server"
 )
-def status(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@takes("FILE", "snapshot status requires exactly one argument")
+def status(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Verify the whole snapshot FILE, and show its hash, revision, number of keys, size and version."""
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("snapshot status requires exactly one argument")
     path = _existing(arguments[0], "stat")
 
     from raftkv.cli.printers import SavedSnapshot, printer

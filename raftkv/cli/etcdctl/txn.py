@@ -19,10 +19,10 @@ import click
 
 from raftkv.cli.answers import call
 from raftkv.cli.etcdctl import kv, requests
-from raftkv.cli.exits import Exit, Failure, bad_arguments
+from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.goformat import parse_int, unquote
-from raftkv.cli.lazy import command
-from raftkv.cli.options import flag, given, settings_of
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Settings, flag, given
 from raftkv.cli.text_input import lines_of
 from raftkv.pb import paths
 from raftkv.pb.rpc_pb2 import Compare, RequestOp, TxnRequest
@@ -67,18 +67,15 @@ _FIELDS = {
 }
 
 
-@command("txn", "", examples=EXAMPLES)
+@command("txn", examples=EXAMPLES)
+@takes("", "txn command does not accept argument")
 @flag("-i", "--interactive", help="Print a prompt before each part of the transaction.")
-def txn(ctx: click.Context, arguments: tuple[str, ...], interactive: bool) -> None:
+def txn(settings: Settings, interactive: bool) -> None:
     """Read a transaction from stdin, and apply it atomically.
 
     A transaction has three parts, each ended by an empty line: the compares, the requests to run if all compares are
     true, and the requests to run otherwise.
     """
-    settings = settings_of(ctx)
-    if arguments:
-        raise bad_arguments("txn command does not accept argument")
-
     from raftkv.cli.printers import printer
 
     show = printer(settings, "txn")

@@ -6,15 +6,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 
 import click
 
 from raftkv.cli.answers import show_text
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup
-from raftkv.cli.options import Flag, flag, settings_of
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Flag, Settings, flag
 from raftkv.pb import paths
 
 EXAMPLES = """
@@ -39,9 +38,8 @@ INTERACTIVE = click.option(
 )
 
 
-@user.subcommand(
-    "add", "Add a user.", "NAME[:PASSWORD]", examples="raftkv user add bob\nraftkv user add backup --no-password\n"
-)
+@user.subcommand("add", "Add a user.", examples="raftkv user add bob\nraftkv user add backup --no-password\n")
+@takes("NAME[:PASSWORD]", "user add command requires user name as its argument")
 @INTERACTIVE
 @flag(
     "--no-password",
@@ -54,12 +52,9 @@ INTERACTIVE = click.option(
     help="Password of the new user; if it is not given, the command asks for it.",
 )
 def add(
-    ctx: click.Context, arguments: tuple[str, ...], interactive: bool, no_password: bool, new_user_password: str
+    settings: Settings, arguments: tuple[str, ...], interactive: bool, no_password: bool, new_user_password: str
 ) -> None:
     """Add a user. A new user has no roles, and therefore no permissions."""
-    if len(arguments) != 1:
-        raise bad_arguments("user add command requires user name as its argument")
-    settings = settings_of(ctx)
     name, colon, password = arguments[0].partition(":")
     if colon and not name:
         raise bad_arguments("empty user name is not allowed")
@@ -69,24 +64,18 @@ def add(
     show_text(settings, paths.USER_ADD, f"User {name} created\n", name=name, password=password, options=options)
 
 
-@user.subcommand(
-    "delete", "Delete a user, and end all logins of that user.", "NAME", examples="raftkv user delete bob\n"
-)
-def delete(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@user.subcommand("delete", "Delete a user, and end all logins of that user.", examples="raftkv user delete bob\n")
+@takes("NAME", "user delete command requires user name as its argument")
+def delete(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Delete a user. All logins of the user end at once on all members."""
-    if len(arguments) != 1:
-        raise bad_arguments("user delete command requires user name as its argument")
-    show_text(settings_of(ctx), paths.USER_DELETE, f"User {arguments[0]} deleted\n", name=arguments[0])
+    show_text(settings, paths.USER_DELETE, f"User {arguments[0]} deleted\n", name=arguments[0])
 
 
-@user.subcommand("get", "Show a user's roles.", "NAME", examples="raftkv user get bob\nraftkv user get bob --detail\n")
+@user.subcommand("get", "Show a user's roles.", examples="raftkv user get bob\nraftkv user get bob --detail\n")
+@takes("NAME", "user get command requires user name as its argument")
 @flag("--detail", help="Also show the permissions of the user's roles.")
-def get(ctx: click.Context, arguments: tuple[str, ...], detail: bool) -> None:
+def get(settings: Settings, arguments: tuple[str, ...], detail: bool) -> None:
     """Show a user's roles."""
-    if len(arguments) != 1:
-        raise bad_arguments("user get command requires user name as its argument")
-    settings = settings_of(ctx)
-
     from raftkv.cli.etcdctl.role import described
     from raftkv.cli.printers.users import answer_printer
 
@@ -103,41 +92,36 @@ def get(ctx: click.Context, arguments: tuple[str, ...], detail: bool) -> None:
             show("\n" + described(role, found.perm), found)
 
 
-@user.subcommand("list", "List users.", "", examples="raftkv user list\n")
-def list_users(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@user.subcommand("list", "List users.", examples="raftkv user list\n")
+@takes("", "user list command requires no arguments")
+def list_users(settings: Settings) -> None:
     """List the users."""
-    if arguments:
-        raise bad_arguments("user list command requires no arguments")
-    show_text(settings_of(ctx), paths.USER_LIST, lambda answer: "".join(f"{name}\n" for name in answer.users))
+    show_text(settings, paths.USER_LIST, lambda answer: "".join(f"{name}\n" for name in answer.users))
 
 
-@user.subcommand("passwd", "Change a user's password.", "NAME", examples="raftkv user passwd bob\n")
+@user.subcommand("passwd", "Change a user's password.", examples="raftkv user passwd bob\n")
+@takes("NAME", "user passwd command requires user name as its argument")
 @INTERACTIVE
-def passwd(ctx: click.Context, arguments: tuple[str, ...], interactive: bool) -> None:
+def passwd(settings: Settings, arguments: tuple[str, ...], interactive: bool) -> None:
     """Change the password of a user, who must then log in again everywhere."""
-    if len(arguments) != 1:
-        raise bad_arguments("user passwd command requires user name as its argument")
-    settings = settings_of(ctx)
     password = new_password(arguments[0], interactive=interactive)
     show_text(settings, paths.USER_CHANGE_PASSWORD, "Password updated\n", name=arguments[0], password=password)
 
 
-@user.subcommand("grant-role", "Grant a role to a user.", "NAME ROLE", examples="raftkv user grant-role bob readers\n")
-def grant_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@user.subcommand("grant-role", "Grant a role to a user.", examples="raftkv user grant-role bob readers\n")
+@takes("NAME ROLE", "user grant command requires user name and role name as its argument")
+def grant_role(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Grant a role to a user. The role root has all permissions."""
-    name, role = _two(arguments, "user grant command requires user name and role name as its argument")
-    show_text(settings_of(ctx), paths.USER_GRANT_ROLE, f"Role {role} is granted to user {name}\n", user=name, role=role)
+    name, role = arguments
+    show_text(settings, paths.USER_GRANT_ROLE, f"Role {role} is granted to user {name}\n", user=name, role=role)
 
 
-@user.subcommand(
-    "revoke-role", "Revoke a role from a user.", "NAME ROLE", examples="raftkv user revoke-role bob readers\n"
-)
-def revoke_role(ctx: click.Context, arguments: tuple[str, ...]) -> None:
+@user.subcommand("revoke-role", "Revoke a role from a user.", examples="raftkv user revoke-role bob readers\n")
+@takes("NAME ROLE", "user revoke-role requires user name and role name as its argument")
+def revoke_role(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Revoke a role from a user. If a watch of this user needs the revoked role, the watch ends."""
-    name, role = _two(arguments, "user revoke-role requires user name and role name as its argument")
-    show_text(
-        settings_of(ctx), paths.USER_REVOKE_ROLE, f"Role {role} is revoked from user {name}\n", name=name, role=role
-    )
+    name, role = arguments
+    show_text(settings, paths.USER_REVOKE_ROLE, f"Role {role} is revoked from user {name}\n", name=name, role=role)
 
 
 def new_password(name: str, *, interactive: bool) -> str:
@@ -157,9 +141,3 @@ def new_password(name: str, *, interactive: bool) -> str:
     if first != again:
         raise bad_arguments("given passwords are different")
     return first
-
-
-def _two(arguments: Sequence[str], complaint: str) -> tuple[str, str]:
-    if len(arguments) != 2:
-        raise bad_arguments(complaint)
-    return arguments[0], arguments[1]

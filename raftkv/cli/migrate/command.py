@@ -10,9 +10,9 @@ from dataclasses import replace
 
 import click
 
-from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command
-from raftkv.cli.options import Endpoints, flag, password_of, settings_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Endpoints, Settings, flag, password_of
 from raftkv.errors import ConfigError
 
 EXAMPLES = """
@@ -24,7 +24,8 @@ raftkv migrate etcd://10.0.0.1:2379 --once                   copy and compare al
 SCHEME = "etcd://"
 
 
-@command("migrate", "SOURCE", examples=EXAMPLES)
+@command("migrate", examples=EXAMPLES)
+@takes("SOURCE", "migrate takes one argument, the etcd to copy: etcd://HOST:PORT")
 @click.option("--prefix", default="", help="Copy only the keys with this prefix.  [default: all keys]")
 @flag(
     "--replace",
@@ -40,6 +41,7 @@ SCHEME = "etcd://"
 @click.option("--from-password", default="", help="Password of --from-user.")
 def migrate(
     ctx: click.Context,
+    settings: Settings,
     arguments: tuple[str, ...],
     prefix: str,
     replaces: bool,
@@ -56,9 +58,6 @@ def migrate(
     continue to renew them at the new cluster. If a key cannot be copied, the command continues with the other keys, and
     lists the failed key at the end.
     """
-    settings = settings_of(ctx)
-    if len(arguments) != 1:
-        raise bad_arguments("migrate takes one argument, the etcd to copy: etcd://HOST:PORT")
     source = replace(
         settings,
         endpoints=_endpoints(arguments[0]),
