@@ -23,6 +23,7 @@ from raftkv.client.values import (
 )
 from raftkv.errors import ConfigError
 from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 from raftkv.pb.varint import varint
 
 Key = str | bytes
@@ -37,9 +38,6 @@ is None, `replace` stores nothing. The method `get` returns None for a missing k
 """
 
 Sort = Literal["key", "version", "create_revision", "mod_revision", "value"]
-
-WHOLE_END: Final = b"\0"
-"""Value of `range_end` that requests all keys from `key` to the last key of the store."""
 
 _KEY_AND_VALUE: Final = b"\x0a%b%b\x12%b%b"
 """A PutRequest without options. Filling in this template is faster than creating a protobuf message."""
@@ -85,12 +83,6 @@ def whole(name: str, number: SupportsIndex) -> int:
         return index(number)
     except TypeError:
         raise ConfigError(f"{name} is {number!r}; it must be a whole number") from None
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the key that ends the range of all keys with `prefix`. For an empty prefix, the range contains all keys."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else WHOLE_END
 
 
 def span(start: Key | None, end: Key | None, prefix: Key | None) -> tuple[bytes, bytes]:

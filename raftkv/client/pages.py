@@ -24,6 +24,7 @@ from raftkv.client import calls
 from raftkv.client.operation import Operation
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.pb import rpc_pb2
+from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 
 PAGE_FIRST: Final = 256
 PAGE_MAX: Final = 10_000
@@ -96,7 +97,7 @@ class Pages:
             self._done = True
         else:
             request.key = request.range_end
-            while (end := calls.prefix_end(self._common)) != calls.WHOLE_END and end <= request.key:
+            while (end := prefix_end(self._common)) != WHOLE_END and end <= request.key:
                 self._common, self._step = self._common[: -self._step], 2 * self._step
             self._set_end(end)
         return items
@@ -105,8 +106,8 @@ class Pages:
         """Set the end of the key range in the next request to `end`. If the whole range ends before `end`, use the end
         of the whole range.
         """
-        is_open = self._end == calls.WHOLE_END
-        self._request.range_end = self._end if end == calls.WHOLE_END or not (is_open or end < self._end) else end
+        is_open = self._end == WHOLE_END
+        self._request.range_end = self._end if end == WHOLE_END or not (is_open or end < self._end) else end
 
 
 def _some_pages_behind(first: bytes, last: bytes, common: int) -> bytes:
@@ -118,7 +119,7 @@ def _some_pages_behind(first: bytes, last: bytes, common: int) -> bytes:
     )
     behind = there + _STRETCH_PAGES * max(there - here, 1)
     if behind >= 1 << 8 * _COMPARED_BYTES:
-        return calls.prefix_end(last[:common])
+        return prefix_end(last[:common])
     return last[:common] + behind.to_bytes(_COMPARED_BYTES)
 
 

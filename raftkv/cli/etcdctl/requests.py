@@ -10,6 +10,7 @@ import os
 from collections.abc import Sequence
 
 from raftkv.cli.exits import Exit, Failure, bad_arguments
+from raftkv.pb.key_ranges import prefix_end
 from raftkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
 
 # In the field `range_end`, a zero byte selects every key from `key` on. In the field `key`, a zero byte makes the range
@@ -30,14 +31,6 @@ PUT_NEEDS_ONE = "put command needs only 1 argument when 'ignore-value' is set"
 RANGE_NEEDS = "{} command needs one argument as key and an optional argument as range_end"
 PREFIX_OR_FROM_KEY = "`--prefix` and `--from-key` cannot be set at the same time, choose one"
 ONE_ARGUMENT = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the first key after all keys with `prefix`, or FROM_KEY (the end of the key space) if there is no such
-    key.
-    """
-    kept = prefix.rstrip(b"\xff")
-    return kept[:-1] + bytes([kept[-1] + 1]) if kept else FROM_KEY
 
 
 def key_range(command: str, arguments: Sequence[str], *, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:

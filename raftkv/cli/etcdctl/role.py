@@ -14,6 +14,7 @@ from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Settings, flag
 from raftkv.pb import paths
+from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 
 if TYPE_CHECKING:
     from raftkv.pb.auth_pb2 import Permission
@@ -122,8 +123,6 @@ def described(name: str, permissions: Iterable[Permission]) -> str:
 
 
 def _ranges(permissions: Iterable[Permission]) -> Iterator[str]:
-    from raftkv.cli.etcdctl.requests import prefix_end
-
     for one in permissions:
         if not one.range_end:
             yield f"\t{_text(one.key)}"
@@ -133,7 +132,7 @@ def _ranges(permissions: Iterable[Permission]) -> Iterator[str]:
 
 
 def _shown(key: bytes, range_end: bytes) -> str:
-    return f"[{_text(key)}, <open ended>" if range_end == b"\0" else f"[{_text(key)}, {_text(range_end)})"
+    return f"[{_text(key)}, <open ended>" if range_end == WHOLE_END else f"[{_text(key)}, {_text(range_end)})"
 
 
 def _text(key: bytes) -> str:
@@ -141,8 +140,6 @@ def _text(key: bytes) -> str:
 
 
 def _range(keys: list[str], *, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
-    from raftkv.cli.etcdctl.requests import FROM_KEY, prefix_end
-
     if prefix and from_key:
         raise bad_arguments("--from-key and --prefix flags are mutually exclusive")
     if len(keys) > 1 and (prefix or from_key):
@@ -151,7 +148,7 @@ def _range(keys: list[str], *, prefix: bool, from_key: bool) -> tuple[bytes, byt
         raise bad_arguments(f"unexpected arguments: {' '.join(keys[2:])}")
     key = os.fsencode(keys[0])
     if from_key or (prefix and not key):
-        return key or FROM_KEY, FROM_KEY
+        return key or b"\0", WHOLE_END
     if prefix:
         return key, prefix_end(key)
     return key, os.fsencode(keys[1]) if len(keys) == 2 else b""

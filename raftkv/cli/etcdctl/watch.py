@@ -23,6 +23,7 @@ from raftkv.cli.exits import AlreadyReported, Exit, Failure, bad_arguments
 from raftkv.cli.lazy import CliCommand
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.pb import rpc_pb2
+from raftkv.pb.key_ranges import prefix_end
 
 if TYPE_CHECKING:
     from raftkv.cli.etcdctl.watch_stream import Following
@@ -111,17 +112,10 @@ def watch_request(
     first = os.fsencode(words[0])
     last = os.fsencode(words[1]) if len(words) == 2 else b""
     if prefix:
-        first, last = _prefix(first)
+        first, last = first or b"\0", prefix_end(first)
     return rpc_pb2.WatchCreateRequest(
         key=first, range_end=last, start_revision=rev, prev_kv=prev_kv, progress_notify=progress_notify
     )
-
-
-def _prefix(stem: bytes) -> tuple[bytes, bytes]:
-    shortened = stem.rstrip(b"\xff")
-    if not shortened:
-        return stem or b"\0", b"\0"
-    return stem, shortened[:-1] + bytes((shortened[-1] + 1,))
 
 
 def _command(ctx: click.Context) -> list[str]:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, Final, Literal
 
-from raftkv.client.calls import WHOLE_END, Key, key_value, span, to_bytes, whole
+from raftkv.client.calls import Key, key_value, span, to_bytes, whole
 from raftkv.client.values import KeyValue
 from raftkv.errors import (
     COMPACTED,
@@ -32,6 +32,7 @@ from raftkv.errors import (
     Unauthenticated,
 )
 from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb.key_ranges import WHOLE_END
 
 Only = Literal["put", "delete"]
 

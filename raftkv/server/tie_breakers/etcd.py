@@ -14,6 +14,7 @@ from raftkv.errors import Outcome, RequestError, Unavailable
 from raftkv.net.caller import REPEATABLE, Caller, Timeouts
 from raftkv.net.client_tls import ClientTls
 from raftkv.pb import paths, rpc_pb2
+from raftkv.pb.key_ranges import prefix_end
 from raftkv.server.tie_breakers.record import Stored
 
 ROUNDS_S: Final = (0.5, 2.0)
@@ -71,8 +72,7 @@ class EtcdKey:
 
     def has_neighbour(self, prefix: str) -> bool:
         first = self._key[: self._key.rfind(b"/") + 1] + prefix.encode()
-        end = first[:-1] + bytes([first[-1] + 1])
-        request = rpc_pb2.RangeRequest(key=first, range_end=end, limit=1, keys_only=True)
+        request = rpc_pb2.RangeRequest(key=first, range_end=prefix_end(first), limit=1, keys_only=True)
         return bool(self._call(paths.RANGE, request).kvs)
 
     def close(self) -> None:

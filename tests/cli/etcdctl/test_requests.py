@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.cli.etcdctl.requests import delete_request, prefix_end, put_request, range_request
+from raftkv.cli.etcdctl.requests import delete_request, put_request, range_request
 from raftkv.cli.exits import Exit, Failure
+from raftkv.pb.key_ranges import prefix_end
 from raftkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
 
 
