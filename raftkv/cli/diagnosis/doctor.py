@@ -18,6 +18,7 @@ from raftkv.cli.options import Duration, Settings, flag, wants_json
 if TYPE_CHECKING:
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.cluster import Cluster, Member
+    from raftkv.diagnosis.doctor.finding import Finding
     from raftkv.diagnosis.doctor.quorum import StopVerdict
 
 CANNOT_TELL = Exit.USAGE
@@ -50,9 +51,8 @@ raftkv doctor --may-stop n2 --wait 10m          wait up to ten minutes until the
 def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s: float | None, as_json: bool) -> None:
     """Find problems that would turn the next failure into an outage.
 
-    The command first checks whether the failure of a single host, disk, address or zone would cost the cluster its
-    quorum. The command also finds other problems that can delay or prevent a failover. For each problem, the output has
-    an explanation and a command that fixes it.
+    Checks whether the failure of a single host, disk, address or zone would cost the quorum, what else could delay or
+    prevent a failover, and whether grpcio can call each endpoint. Each finding comes with its consequence and a fix.
 
     Exit code 0: no problems; 1: the next failure would have consequences; 2: the next failure would stop the service,
     the service has already stopped, or no member answers.
@@ -61,6 +61,7 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
         raise bad_arguments("--wait is for --may-stop")
     as_json |= wants_json(settings)
 
+    from raftkv.cli.diagnosis import through_grpcio
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import replacements
     from raftkv.diagnosis.why.timeline import merge
@@ -74,17 +75,20 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
             raise Failure(failure.message, CANNOT_TELL) from None
         if any(member.answer is None and not member.is_voter for member in cluster.members):
             cluster = replace(cluster, replaced=replacements(merge(reports.records()), time.time()))
-    ctx.exit(_examine(cluster, as_json))
+        of_grpcio = through_grpcio.findings(settings, reports.reached)
+    ctx.exit(_examine(cluster, of_grpcio, as_json))
 
 
-def _examine(cluster: Cluster, as_json: bool) -> int:
+def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
     """Print the problems that were found, and return the exit code."""
     from raftkv.diagnosis.doctor.finding import Level
-    from raftkv.diagnosis.doctor.summary import examine, summary
+    from raftkv.diagnosis.doctor.summary import examine, finding_as_json, summary
 
-    findings = examine(cluster)
+    findings = examine(cluster) + of_grpcio
     if as_json:
-        click.echo(json.dumps(summary(cluster)))
+        click.echo(
+            json.dumps(summary(cluster) | {"healthy": not findings, "findings": [*map(finding_as_json, findings)]})
+        )
     elif not findings:
         more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
         click.echo(f"healthy: {cluster.name_of(cluster.leader)} leads {len(cluster.members)} members, {more}")

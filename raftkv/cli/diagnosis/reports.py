@@ -39,6 +39,8 @@ class Reply:
 class Survey:
     """The results of one request to all members: replies by member ID, and errors by endpoint."""
 
+    reached: list[str] = field(default_factory=list)
+    """All addresses that have answered. A member can have several, such as its own and that of a proxy."""
     replies: dict[int, Reply] = field(default_factory=dict)
     refusals: dict[str, RequestError] = field(default_factory=dict)
 
@@ -53,12 +55,14 @@ class Reports:
 
     Attributes:
         members: by ID, according to the last answers.
+        reached: a caller for each address for clients that has answered in the last `ask`.
     """
 
     def __init__(self, settings: Settings) -> None:
         self._settings = impatient(settings)
         self._callers: dict[str, Caller] = {}
         self.members: dict[int, rpc_pb2.Member] = {}
+        self.reached: list[Caller] = []
 
     def __enter__(self) -> Self:
         return self
@@ -77,6 +81,8 @@ class Reports:
         survey = self._survey(paths.NODE_REPORT, _members_of_newest)
         if not survey.replies:
             raise _nobody(survey.refusals_at(survey.refusals))
+        for_peers = {without_scheme(url) for member in self.members.values() for url in member.peerURLs}
+        self.reached = [self._callers[address] for address in survey.reached if address not in for_peers]
         answers = [
             Answer(report=one.response, asked_at=one.asked_at, answered_at=one.answered_at)
             for one in survey.replies.values()
@@ -137,6 +143,7 @@ class Reports:
                 survey.refusals[endpoint] = outcome
             else:
                 survey.replies[outcome.response.header.member_id] = outcome
+                survey.reached.append(without_scheme(endpoint))
 
 
 def _members_of_newest(reports: list[report_pb2.NodeReport]) -> Iterable[rpc_pb2.Member]:

@@ -1,0 +1,91 @@
+"""Calls the endpoints through grpcio, for `raftkv doctor`.
+
+raftkv's commands have an HTTP/2 of their own, which accepts more than the gRPC libraries of other programs do. So an
+endpoint can work for raftkv and fail for them, for example behind a TLS proxy that does not announce HTTP/2.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from raftkv.cli.clients import is_tls_default
+from raftkv.cli.options import Settings
+from raftkv.diagnosis.doctor.finding import Finding
+from raftkv.extras import how_to_install
+from raftkv.net.caller import Caller, ask_all
+from raftkv.net.endpoints import Target, parse_endpoint, target_of
+from raftkv.pb import paths
+
+_OPTIONS = (
+    ("grpc.enable_http_proxy", 0),  # Take the same route as raftkv's own call, which ignores $https_proxy.
+    ("grpc.service_config_disable_resolution", 1),
+    ("grpc.max_receive_message_length", -1),
+)
+_MEND_TLS = (
+    "let a proxy in front of it announce HTTP/2 (ALPN h2), list the host among the certificate's subject alternative "
+    "names, and give the root CA as --cacert"
+)
+_MEND_PLAIN = "let a proxy in front of it pass on gRPC unchanged: HTTP/2 on both sides, with trailers"
+
+
+def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
+    """Return a finding for each endpoint that answers its caller, but not grpcio. A check that cannot be made is
+    reported on stderr.
+    """
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # grpcio would log what the finding says.
+    try:
+        import grpc  # noqa: F401
+    except ModuleNotFoundError:
+        click.echo(f"note: not checked with grpcio, which is not installed: {how_to_install('grpc')}", err=True)
+        return []
+
+    def check(caller: Caller) -> Finding | None:
+        (endpoint,) = caller.endpoints
+        target = target_of(parse_endpoint(endpoint, (), tls=is_tls_default(settings)))
+        if target.is_secure and settings.insecure_skip_tls_verify:
+            click.echo(f"note: {endpoint} was not checked with grpcio, which always verifies certificates", err=True)
+            return None
+        trouble = _trouble(target, settings, caller.token)
+        if not trouble:
+            return None
+        caller.call(
+            paths.NODE_REPORT
+        )  # If this fails too, the node has gone in the meantime, and grpcio is not at fault.
+        return Finding(
+            check="grpcio",
+            what=f"{endpoint} answers raftkv, but not grpcio: {trouble}",
+            why="clients that are built on a gRPC library might not be able to use this endpoint",
+            mend=_MEND_TLS if target.is_secure else _MEND_PLAIN,
+        )
+
+    return [one for one in ask_all(reached, check) if isinstance(one, Finding)]
+
+
+def _trouble(target: Target, settings: Settings, token: str) -> str:
+    """Request a node's report through grpcio. Returns grpcio's error, or an empty string."""
+    import grpc
+
+    address = f"unix:{target.path}" if target.path else f"dns:///{target.authority}"
+    if target.is_secure:
+        files = (settings.cacert or _system_cas(), settings.key, settings.cert)
+        credentials = grpc.ssl_channel_credentials(*(Path(file).read_bytes() if file else None for file in files))
+        channel = grpc.secure_channel(address, credentials, _OPTIONS)
+    else:
+        channel = grpc.insecure_channel(address, _OPTIONS)
+    with channel:
+        ask: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(paths.NODE_REPORT)
+        try:
+            ask(b"", timeout=settings.command_timeout, metadata=(("token", token),) if token else ())
+        except grpc.RpcError as error:
+            return " ".join((error.details() or error.code().name).split())
+    return ""
+
+
+def _system_cas() -> str | None:
+    """Return the file with the CAs that raftkv trusts without --cacert. By itself, grpcio would use a list of its own."""
+    return os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or ssl.get_default_verify_paths().cafile
