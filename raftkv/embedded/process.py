@@ -214,7 +214,7 @@ class _Member:
         """
         while not node.stopped.done():
             try:
-                table = await node.read(lambda machine: machine.table, timeout_s=ANSWER_S)
+                table = await node.read(lambda machine: machine.records.table, timeout_s=ANSWER_S)
             except RequestError:
                 text = "waits for a majority of the hosts"
                 if self._address_trouble:  # The other hosts might be unable to reach this member at its former address.

@@ -561,7 +561,7 @@ class Node:
         return next((member.name for member in self.members if member.ID == node and member.name), f"{node:x}")
 
     def _look_at_members(self) -> None:
-        self._applier.call(lambda machine: (machine.table, machine.applied_index), self._members_changed)
+        self._applier.call(lambda machine: (machine.records.table, machine.applied_index), self._members_changed)
 
     def _members_changed(self, found: tuple[MemberTable, int]) -> None:
         table, self.members_index = found

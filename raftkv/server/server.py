@@ -188,14 +188,14 @@ class Server:
             raise refusal
         log.info("member %x of cluster %x", data_dir.identity.member_id, data_dir.identity.cluster_id)
         raft = self._open_state(data_dir, bootstrap)
-        check_owner(config, data_dir.identity, self._machine.table)
-        warn_of_other_members(config, data_dir.identity, self._machine.table)
-        config = self._config = with_current_host(config, self._machine.table.member(raft.node_id))
-        if raft.node_id in self._machine.table.removed:
+        check_owner(config, data_dir.identity, self._machine.records.table)
+        warn_of_other_members(config, data_dir.identity, self._machine.records.table)
+        config = self._config = with_current_host(config, self._machine.records.table.member(raft.node_id))
+        if raft.node_id in self._machine.records.table.removed:
             raise removed_error(data_dir.path, "its log says")
         self._tie_breaker = TieBreakerKeeper(
             cluster_id=data_dir.identity.cluster_id,
-            table=lambda: self._machine.table,
+            table=lambda: self._machine.records.table,
             is_ready=self._has_settings,
             wanted=config.tie_breaker,
             credentials=Credentials.of(config),
@@ -211,7 +211,7 @@ class Server:
             incarnation=data_dir.incarnation,
             first_sequence=time.time_ns() // 1000,
             members=self._machine.members,
-            removed=self._machine.table.removed,
+            removed=self._machine.records.table.removed,
             flight=self._open_flight_record(data_dir),
             monitor=self._open_monitor(data_dir, lambda: log_writer.in_flight_since()),
             tie_breaker=self._tie_breaker.port,
@@ -252,20 +252,20 @@ class Server:
             ],
             verify_snapshot=verify_snapshot,
             tls=peer_tls,
-            cluster_version=lambda: self._machine.cluster_version,
+            cluster_version=lambda: self._machine.records.cluster_version,
         )
         self._opened.push_async_callback(self._transport.close)
         self.node.on_new_term = self._transport.announce
         self._versions = ClusterVersion(
             self.node,
-            present=lambda: self._machine.cluster_version,
+            present=lambda: self._machine.records.cluster_version,
             peers=lambda: dict.fromkeys(self._members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
             wait_s=config.cluster_version_wait_s,
         )
         self.voters = VoterKeeper(
             self.node,
             self._members,
-            settings=lambda: self._machine.settings,
+            settings=lambda: self._machine.records.settings,
             connected=lambda: connected_peers(self._transport),
             zones=lambda: {raft.node_id: config.zone, **self._transport.zones()},
         )
@@ -320,7 +320,7 @@ class Server:
         self._in_background(keep_giving_back(), "raftkv-memory")
         if config.auto_rebuild:
             leaving = leave_when_outvoted(
-                self.node, lambda: self._machine.alarms, lambda: connected_peers(self._transport)
+                self.node, lambda: self._machine.records.alarms, lambda: connected_peers(self._transport)
             )
             self._in_background(leaving, "raftkv-outvoted")
         self._in_background(regain_vote(self.node, self._members), "raftkv-regain-vote")
@@ -347,8 +347,8 @@ class Server:
         store its number of voters before it sets up a tie-breaker. A tie-breaker that was set up earlier would fix the
         current number of voters, and the flag `--voters` would be ignored.
         """
-        is_settled = self._config.voters is None or self._machine.settings.HasField("voters")
-        return is_settled and self._machine.cluster_version >= SELF_REPAIR
+        is_settled = self._config.voters is None or self._machine.records.settings.HasField("voters")
+        return is_settled and self._machine.records.cluster_version >= SELF_REPAIR
 
     def _open_monitor(self, data_dir: DataDir, log_write_since: Callable[[], float | None]) -> HealthMonitor:
         """Create the monitor that decides whether this node is healthy enough to be the leader."""
@@ -530,7 +530,7 @@ class Server:
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
             quota_bytes=config.quota_backend_bytes,
-            alarms=lambda: self._machine.alarms,
+            alarms=lambda: self._machine.records.alarms,
             is_undecided=self._versions.is_undecided,
         )
         maintenance = MaintenanceService(self.node, snapshot_dir, quota_bytes=config.quota_backend_bytes)
@@ -555,7 +555,7 @@ class Server:
                 watches_per_connection=config.max_watches_per_connection,
                 fragment_bytes=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
             ),
-            users=lambda: self._machine.users,
+            users=lambda: self._machine.records.users,
             who=gate.who,
             audit=gate.audit,
             progress_interval_s=config.watch_progress_notify_interval_s,
@@ -650,7 +650,7 @@ class Server:
             self.node,
             quota_bytes=self._config.quota_backend_bytes,
             in_use=lambda: machine.bytes_in_use,
-            alarms=lambda: machine.alarms,
+            alarms=lambda: machine.records.alarms,
             watch=self.voters.watch,
         )
 

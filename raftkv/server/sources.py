@@ -51,7 +51,7 @@ class Sources:
         """The version of etcd's API that the cluster provides, such as `3.4`. The value is None as long as this node
         does not know the cluster's version.
         """
-        return etcd_cluster_version(self.machine.cluster_version) if self.node.raft.commit_index else None
+        return etcd_cluster_version(self.machine.records.cluster_version) if self.node.raft.commit_index else None
 
     @property
     def json_urls(self) -> dict[NodeId, Sequence[str]]:

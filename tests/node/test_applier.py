@@ -406,7 +406,7 @@ def test_close_finishes_queued_jobs_and_commits(bench: Bench) -> None:
     bench.applier.close()
 
     again = open_machine(bench.path)
-    assert again.cluster_id == CLUSTER
+    assert again.records.cluster_id == CLUSTER
     assert again.durable_index == 10
     assert len(everything(again)) == 10
     again.close()

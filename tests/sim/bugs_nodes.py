@@ -88,7 +88,7 @@ def applied_index_is_committed_apart_from_the_data(plant: Planter) -> None:
     def commit(self: StateMachine) -> None:
         self._commits = getattr(self, "_commits", 0) + 1  # type: ignore[attr-defined]
         if self._commits % 2:  # type: ignore[attr-defined]
-            state_machine.records.write_changed(self._store, self._records)
+            state_machine.records.write_changed(self._store, self.records)
         self._measure_use(self._store.txn)
         self._store.commit()
 
@@ -136,7 +136,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
 
     def install(self: StateMachine, *arguments: Any, **options: Any) -> None:
         original(self, *arguments, **options)
-        self._records.origins = Origins()
+        self.records.origins = Origins()
 
     plant(StateMachine, "install", install)
 
@@ -153,7 +153,7 @@ def snapshot_forgets_what_sessions_were_answered(plant: Planter) -> None:
 
     def install(self: StateMachine, *arguments: Any, **options: Any) -> None:
         original(self, *arguments, **options)
-        for session in self._records.sessions._sessions.values():
+        for session in self.records.sessions._sessions.values():
             session.answers.clear()
 
     plant(StateMachine, "install", install)
@@ -163,7 +163,9 @@ def snapshot_forgets_what_sessions_were_answered(plant: Planter) -> None:
 def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     def prepare(self: StateMachine) -> Any:
         store = self._store
-        return snapshot.PreparedSnapshot(store.environment, store.reader(), self.cluster_id, self._records.applied)
+        return snapshot.PreparedSnapshot(
+            store.environment, store.reader(), self.records.cluster_id, self.records.applied
+        )
 
     plant(StateMachine, "prepare_snapshot", prepare)
 

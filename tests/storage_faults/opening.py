@@ -144,7 +144,9 @@ def identity_and_bootstrap(pristine: Path) -> tuple[Identity, Bootstrap]:
     fields = json.loads((pristine / FORMAT_FILE).read_text())  # Opening it would count as a run.
     me = Identity(int(fields["cluster_id"], 16), int(fields["member_id"], 16), fields["name"])
     machine = StateMachine.open(pristine / "state")
-    bootstrap = Bootstrap(cluster_id=machine.cluster_id, members=list(machine.members), membership=machine.membership)
+    bootstrap = Bootstrap(
+        cluster_id=machine.records.cluster_id, members=list(machine.members), membership=machine.membership
+    )
     machine.close()
     return me, bootstrap
 

@@ -160,7 +160,7 @@ async def _voters_kept(node: Node) -> int:
     """Return the number of voters that the cluster keeps; 0: every member that joins becomes a voter."""
     while True:
         try:
-            return await node.read(lambda machine: machine.settings.voters, timeout_s=CALL_S)
+            return await node.read(lambda machine: machine.records.settings.voters, timeout_s=CALL_S)
         except (Unavailable, DeadlineExceeded):
             await asyncio.sleep(LOOK_AGAIN_S)
 

@@ -126,7 +126,7 @@ class Members:
 
     async def _done_already(self, change: Change, timeout_s: float) -> MemberTable | None:
         """Return the member table if it shows that an earlier attempt at this change took effect, otherwise None."""
-        table = await self._node.read(lambda machine: machine.table, timeout_s=timeout_s)
+        table = await self._node.read(lambda machine: machine.records.table, timeout_s=timeout_s)
         return table if is_done(table, change) else None
 
     async def lead(self, change: Change, *, timeout_s: float) -> MemberTable:
@@ -143,7 +143,8 @@ class Members:
             self.rebuilding.add(change.rebuild.lost)
         async with self._one_at_a_time:
             table, version, settings = await self._node.read(
-                lambda machine: (machine.table, machine.cluster_version, machine.settings), timeout_s=timeout_s
+                lambda machine: (machine.records.table, machine.records.cluster_version, machine.records.settings),
+                timeout_s=timeout_s,
             )
             raft = self._node.raft
             term = raft.term

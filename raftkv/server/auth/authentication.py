@@ -241,8 +241,8 @@ def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
     """
     return Gate(
         node,
-        users=lambda: machine.users,
-        tokens=lambda: machine.tokens,
+        users=lambda: machine.records.users,
+        tokens=lambda: machine.records.tokens,
         token_ttl_s=config.auth_token_ttl_s,
         takes_certificates=config.tls.client_cert_auth,
         jwt=_signed_tokens(config.auth_token),

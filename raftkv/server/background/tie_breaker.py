@@ -183,7 +183,7 @@ class TieBreakerKeeper:
     async def _set_wanted(self, node: Node, members: Members) -> None:
         try:
             # A new leader might not have applied the log entry that names a record.
-            if await node.read(lambda machine: machine.table.tie_breaker, timeout_s=SET_S) is not None:
+            if await node.read(lambda machine: machine.records.table.tie_breaker, timeout_s=SET_S) is not None:
                 return
             await self.set(self._wanted, node, members, timeout_s=SET_S)
         except RequestError as error:

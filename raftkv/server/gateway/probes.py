@@ -61,7 +61,7 @@ class Probes:
     async def version(self, _query: str) -> Reply:
         version = self._sources.cluster_version
         cluster, storage = (f"{version}.0", f"{version}.0") if version else (NOT_DECIDED, UNKNOWN)
-        ours = f'"raftkvserver":"{__version__}","raftkvcluster":"{self._sources.machine.cluster_version}"'
+        ours = f'"raftkvserver":"{__version__}","raftkvcluster":"{self._sources.machine.records.cluster_version}"'
         text = f'{{"etcdserver":"{ETCD_API_VERSION}","etcdcluster":"{cluster}","storage":"{storage}",{ours}}}'
         return Reply(headers=[("Content-Type", "application/json")], body=text.encode())
 
@@ -108,7 +108,7 @@ class Probes:
         might be outdated.
         """
         read = self._node.read_local if serializable else self._node.read
-        alarms = await read(lambda machine: machine.alarms, timeout_s=HEALTH_TIMEOUT_S)
+        alarms = await read(lambda machine: machine.records.alarms, timeout_s=HEALTH_TIMEOUT_S)
         return {rpc_pb2.AlarmType.Name(alarm.kind) for alarm in alarms if alarm.kind}
 
     async def _non_learner(self) -> None:
@@ -117,7 +117,7 @@ class Probes:
         are never promoted.
         """
         raft = self._node.raft
-        if raft.node_id in raft.membership.learners and not self._sources.machine.settings.voters:
+        if raft.node_id in raft.membership.learners and not self._sources.machine.records.settings.voters:
             raise RequestError(NOT_FOR_LEARNERS)
 
 

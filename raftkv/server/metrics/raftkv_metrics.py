@@ -67,7 +67,7 @@ class OwnCollector(Collector):
 
     def _tie_breaker(self) -> Iterator[Metric]:
         """Yield the metrics about the tie-breaker record, which have no values if the cluster has no such record."""
-        named, content = self._sources.machine.table.tie_breaker, self._sources.node.tie_breaker.content
+        named, content = self._sources.machine.records.table.tie_breaker, self._sources.node.tie_breaker.content
         term = content.term if content is not None else 0
         for name, value in (("tie_breaker_readable", content is not None), ("tie_breaker_term", term)):
             family = _family(name)

@@ -187,7 +187,7 @@ class AuthService:
         """Read a part of the list of users and roles, and the store's revision."""
 
         def job(machine: StateMachine) -> tuple[Any, int]:
-            return look(machine.users), machine.revision
+            return look(machine.records.users), machine.revision
 
         return await self._node.read(job, timeout_s=context.hold_s)
 
@@ -221,7 +221,7 @@ class AuthService:
         """Replace the password in a request by its hash. Hashing takes time, so the password is not hashed if the
         request will be refused anyway.
         """
-        users = await self._node.read(lambda machine: machine.users, timeout_s=context.hold_s)
+        users = await self._node.read(lambda machine: machine.records.users, timeout_s=context.hold_s)
         is_there = request.name in users.users
         if isinstance(request, rpc_pb2.AuthUserAddRequest):
             if not request.name:

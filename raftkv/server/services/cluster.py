@@ -45,7 +45,7 @@ class ClusterService:
         """
         read = self._node.read if request.linearizable else self._node.read_local
         members, version = await read(
-            lambda machine: (machine.members, machine.cluster_version), timeout_s=context.hold_s
+            lambda machine: (machine.members, machine.records.cluster_version), timeout_s=context.hold_s
         )
         return rpc_pb2.MemberListResponse(header=header(self._node, 0), members=members, clusterVersion=version)
 

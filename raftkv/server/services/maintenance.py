@@ -71,8 +71,8 @@ class MaintenanceService:
                 machine.revision,
                 machine.bytes_on_disk,
                 machine.bytes_in_use,
-                machine.alarms,
-                machine.cluster_version,
+                machine.records.alarms,
+                machine.records.cluster_version,
             ),
             timeout_s=context.hold_s,
         )
@@ -107,7 +107,7 @@ class MaintenanceService:
             raise InvalidArgument(UNKNOWN_ALARM)
         if request.action == rpc_pb2.AlarmRequest.GET:
             alarms, revision = await self._node.read(
-                lambda machine: (machine.alarms, machine.revision), timeout_s=context.hold_s
+                lambda machine: (machine.records.alarms, machine.revision), timeout_s=context.hold_s
             )
             return rpc_pb2.AlarmResponse(header=header(self._node, revision), alarms=listed(alarms, request.alarm))
         # An alarm has no revision, so the response has the revision of the store. The revision is read before the alarm
@@ -196,7 +196,7 @@ class MaintenanceService:
             is_version = re.fullmatch(r"\d+\.\d+(\.\d+)?", request.version, re.ASCII)
             raise InvalidArgument(INVALID_DOWNGRADE if is_version else MALFORMED_DOWNGRADE)
         revision, version = await self._node.read(
-            lambda machine: (machine.revision, machine.cluster_version), timeout_s=context.hold_s
+            lambda machine: (machine.revision, machine.records.cluster_version), timeout_s=context.hold_s
         )
         return rpc_pb2.DowngradeResponse(header=header(self._node, revision), version=etcd_cluster_version(version))
 

@@ -94,7 +94,7 @@ class _StreamedRange:
 
     def __init__(self, machine: StateMachine, request: rpc_pb2.RangeRequest, caller: Caller) -> None:
         self._revision = request.revision if request.revision > 0 else machine.revision
-        self._users_revision = machine.users.revision
+        self._users_revision = machine.records.users.revision
         self.reading = RangeReading(machine, request, caller, joined_bytes_max=MESSAGE_BYTES_MIN)
 
     def read_on(self, machine: StateMachine) -> None:
@@ -105,7 +105,7 @@ class _StreamedRange:
         """
         if machine.compact_revision > self._revision:
             raise Compacted(COMPACTED)
-        if machine.users.is_on and machine.users.revision != self._users_revision:
+        if machine.records.users.is_on and machine.records.users.revision != self._users_revision:
             raise InvalidArgument(AUTH_REVISION_OLD)
         self.reading.read_on(machine)
 

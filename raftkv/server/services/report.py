@@ -100,7 +100,7 @@ class ReportService:
             followers=self._followers(),
             severity=node.health.severity.name.lower(),
             reasons=node.health.reasons,
-            alarms=[one.message() for one in self._machine.alarms],
+            alarms=[one.message() for one in self._machine.records.alarms],
             links=self._links(),
             machine=report_pb2.Machine(
                 id=self._machine_id,
@@ -162,7 +162,7 @@ class ReportService:
         )
 
     def _tie_breaker(self) -> report_pb2.TieBreaker | None:
-        named, known = self._machine.table.tie_breaker, self._node.tie_breaker
+        named, known = self._machine.records.table.tie_breaker, self._node.tie_breaker
         if named is None and self._node.raft.role is RoleName.LEADER:
             return report_pb2.TieBreaker(unused=self._tie_breaker_refusal())
         if named is None or not named.address:

@@ -73,7 +73,7 @@ class SnapshotStreams:
         try:
             await self._catch_up()
             prepared, cluster_version = await self._node.read_local(
-                lambda machine: (machine.prepare_snapshot(), machine.cluster_version), timeout_s=PREPARE_S
+                lambda machine: (machine.prepare_snapshot(), machine.records.cluster_version), timeout_s=PREPARE_S
             )
             version = etcd_storage_version(cluster_version)
             path = self._directory / f"client-{next(self._numbers)}.snapshot"

@@ -203,7 +203,7 @@ class _LiveChanges:
     def begin(self, machine: StateMachine) -> int:
         self._present = machine.revision
         self._compact_revision = machine.compact_revision
-        self._users = machine.users
+        self._users = machine.records.users
         self._read_on(machine)
         return machine.revision
 
@@ -228,8 +228,8 @@ class _LiveChanges:
 
     def look_at_users(self, machine: StateMachine) -> bool:
         """Return whether users or permissions have changed since the last call."""
-        has_changed = machine.users is not self._users
-        self._users = machine.users
+        has_changed = machine.records.users is not self._users
+        self._users = machine.records.users
         return has_changed
 
     def read_more(self, machine: StateMachine) -> ChangeSlice | None:

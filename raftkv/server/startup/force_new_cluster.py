@@ -70,7 +70,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
     member = data_dir.identity.member_id
     wal, found = Wal.open(data_dir.wal_path)
     with closing(wal), closing(StateMachine.open(data_dir.state_path)) as machine:
-        table = _table_after(machine.table, unapplied_entries(machine, found.base, found.entries) or ())
+        table = _table_after(machine.records.table, unapplied_entries(machine, found.base, found.entries) or ())
         others = [one for one in table.members if member != one.ID]
         await _check_gone(others, config, tls)
         raft = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random())

@@ -330,7 +330,7 @@ async def regain_vote(node: Node, members: Members) -> None:
     """
     while has_lost_vote(MemberTable(tuple(node.members), node.removed), node.raft.node_id):
         try:
-            if not await node.read(lambda machine: machine.settings.voters, timeout_s=CHANGE_S):
+            if not await node.read(lambda machine: machine.records.settings.voters, timeout_s=CHANGE_S):
                 await members.change(store_pb2.MemberChange(promote=node.raft.node_id), timeout_s=CHANGE_S)
                 log.info("has caught up, and votes again")
                 return

@@ -101,7 +101,7 @@ class Application:
                     answers.append(put_response(revision))
                 continue
             if allowances is None:
-                allowances = Allowances.of(self.records.version)
+                allowances = Allowances.of(self.records.cluster_version)
             answer = yield from self._apply_command(store, command, caller, is_wanted, entry.term, allowances)
             operations_done += len(command.txn.success) + len(command.txn.failure)
             if operations_done >= OPERATIONS_PER_STEP:
@@ -239,7 +239,7 @@ class Application:
 
     def _open_session(self, caller: Caller, request: store_pb2.OpenSessionRequest) -> Answer:
         user = caller.user if self.records.users.is_on else ""
-        salt = request.salt if self.records.version >= ONE_HISTORY else 0
+        salt = request.salt if self.records.cluster_version >= ONE_HISTORY else 0
         session = self.records.sessions.open(self._store.leases.clock_ms, user=user, salt=salt)
         if isinstance(session, RequestError):
             return session
@@ -251,13 +251,13 @@ class Application:
         version.
         """
         check_version(version, place=store.environment.path)
-        if version > self.records.version:
-            self.records.version = version
+        if version > self.records.cluster_version:
+            self.records.cluster_version = version
             write_version(store, version)
             if version >= LONG_KEYS:
                 store.enable_long_keys()
         header = rpc_pb2.ResponseHeader(revision=store.revision)
-        return rpc_pb2.StatusResponse(header=header, clusterVersion=self.records.version)
+        return rpc_pb2.StatusResponse(header=header, clusterVersion=self.records.cluster_version)
 
     def _change_alarms(self, store: Store, change: store_pb2.AlarmChange) -> Answer:
         before, members = self.records.alarms, {member.ID for member in self.records.table.members}
@@ -296,7 +296,7 @@ class Application:
             named = table.tie_breaker
             if named is not None and named.address and named is not self.records.table.tie_breaker:
                 self._keep_voters(max(min(VOTERS_TIED), len(entry.membership.voters)))
-        if self.records.version >= SELF_REPAIR:
+        if self.records.cluster_version >= SELF_REPAIR:
             table = with_roles(table, entry.membership)
         if table != self.records.table:
             self._replace_table(table)

@@ -82,8 +82,8 @@ class Records:
     origins: Origins
     sessions: Sessions
     alarms: alarms.Alarms = ()
-    version: int = 1
-    """The cluster version (`raftkv.version.CLUSTER_VERSION`)."""
+    cluster_version: int = 1
+    """Determines the features that all members support, and that may be used (`raftkv.version`)."""
     users: UserTable = field(default_factory=UserTable)
     tokens: Tokens = field(default_factory=Tokens)
     settings: ClusterSettings = field(default_factory=ClusterSettings)
@@ -149,7 +149,7 @@ def load(store: Store) -> Records | None:
                 },
             ),
             alarms=alarms.load(store),
-            version=version,
+            cluster_version=version,
             users=load_users(store),
             tokens=load_tokens(store),
             settings=settings.load(store),
@@ -192,8 +192,8 @@ def write_version(store: Store, version: int) -> None:
 def write_new(store: Store, records: Records) -> None:
     """Write the state machine's own records to a new store."""
     meta.put(store, _FORMAT_KEY, _U64.pack(FORMAT))
-    if records.version > 1:
-        write_version(store, records.version)
+    if records.cluster_version > 1:
+        write_version(store, records.cluster_version)
     meta.put(store, _CLUSTER_KEY, _U64.pack(records.cluster_id))
     write_members(store, records.table)
     write_changed(store, records)
@@ -218,7 +218,9 @@ def write_new_identity(store: Store, cluster_id: int, table: MemberTable, member
     delete_tokens(store)
     settings.delete(store)
     applied = SnapshotMeta(found.applied.index, found.applied.term, membership)
-    records = Records(cluster_id, applied, table, Origins(), Sessions(cluster_id), version=found.version)
+    records = Records(
+        cluster_id, applied, table, Origins(), Sessions(cluster_id), cluster_version=found.cluster_version
+    )
     records.lineage, records.write_index = found.lineage, found.write_index
     write_new(store, records)
     alarms.write(store, ())

@@ -1,7 +1,7 @@
 """The replicated state machine: applies committed entries, answers reads, commits to disk, and makes snapshots.
 
 The methods of the state machine block, and only one thread may call them. Any thread may read the properties of the
-state machine, and use the results of `prepare_snapshot` and `prepare_hash`. The package `raftkv.state.mvcc` executes
+state machine and its `records`, and use the results of `prepare_snapshot` and `prepare_hash`. The package `raftkv.state.mvcc` executes
 the commands that read and change keys.
 """
 
@@ -20,20 +20,15 @@ from raftkv.disk import PinnedDirectory, disk_errors, sync_directory
 from raftkv.durations import Durations
 from raftkv.errors import CorruptionError, DataDirError, DiskFullError, RequestError
 from raftkv.pb import rpc_pb2
-from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import Entry, Membership, SnapshotMeta
 from raftkv.state.auth import NOBODY, Caller
-from raftkv.state.auth.tokens import Tokens
-from raftkv.state.auth.users import UserTable
 from raftkv.state.lease.clock import ClockView
 from raftkv.state.lease.reading import LeaseReads
 from raftkv.state.machine import records, snapshot
-from raftkv.state.machine.alarms import Alarms
 from raftkv.state.machine.answers import AppliedBatch
 from raftkv.state.machine.application import Application
 from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.config import Bootstrap, StoreLimits
-from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.short_reads import Get, read_gets
@@ -86,7 +81,11 @@ class StateMachine:
         self._limits = limits
         self._store = Store(path, map_bytes=limits.map_bytes)
         self._directory = PinnedDirectory(path)
-        self._judge = ReadJudge(self._store, lambda: self._records.users)
+        self.records: Records
+        """The replicated data except for keys and leases, such as users, members and alarms. Only for reading. Do not
+        keep the object: it is replaced whenever the state is loaded.
+        """
+        self._judge = ReadJudge(self._store, lambda: self.records.users)
         self.leases = LeaseReads(self._store, check=self._judge.check_leases)
         """Answers requests about leases."""
         self._bytes_in_use = 0
@@ -153,8 +152,8 @@ class StateMachine:
         found = records.load(self._store)
         if found is None:
             raise CorruptionError(f"{self._path} has lost its records")
-        self._records = self._application.records = found
-        if found.version >= LONG_KEYS:
+        self.records = self._application.records = found
+        if found.cluster_version >= LONG_KEYS:
             self._store.enable_long_keys()
         self._durable_index = found.applied.index
         with self._store.environment.reader() as reader:
@@ -172,16 +171,12 @@ class StateMachine:
     # --- properties ---------------------------------------------------------------------------------------------------
 
     @property
-    def cluster_id(self) -> int:
-        return self._records.cluster_id
-
-    @property
     def applied_index(self) -> int:
-        return self._records.applied.index
+        return self.records.applied.index
 
     @property
     def applied_term(self) -> int:
-        return self._records.applied.term
+        return self.records.applied.term
 
     @property
     def durable_index(self) -> int:
@@ -192,54 +187,17 @@ class StateMachine:
 
     @property
     def membership(self) -> Membership:
-        return self._records.applied.membership
+        return self.records.applied.membership
 
     @property
     def members(self) -> list[rpc_pb2.Member]:
         """The members of the cluster, which the caller must not change."""
-        return list(self._records.table.members)
-
-    @property
-    def table(self) -> MemberTable:
-        """The member table, which contains the current and the removed members."""
-        return self._records.table
+        return list(self.records.table.members)
 
     @property
     def members_version(self) -> int:
         """Increases with each change of the membership or the member table."""
         return self._application.members_version
-
-    @property
-    def alarms(self) -> Alarms:
-        """Active alarms."""
-        return self._records.alarms
-
-    @property
-    def cluster_version(self) -> int:
-        """The cluster version, which determines the features that may be used because all members support them
-        (`raftkv.version`).
-        """
-        return self._records.version
-
-    @property
-    def settings(self) -> ClusterSettings:
-        """The cluster settings. The caller must not change the returned settings."""
-        return self._records.settings
-
-    @property
-    def users(self) -> UserTable:
-        """Users and roles."""
-        return self._records.users
-
-    @property
-    def tokens(self) -> Tokens:
-        """Login tokens; callers may only read them."""
-        return self._records.tokens
-
-    @property
-    def records(self) -> Records:
-        """The replicated records that are not keys of clients, such as sessions, users and members. For reading."""
-        return self._records
 
     @property
     def revision(self) -> int:
@@ -276,7 +234,7 @@ class StateMachine:
         """The replicated clock, and the deadline of the lease that ends next. Only the state machine's thread may read
         this property.
         """
-        return self._records.clock_view(self._store.leases)
+        return self.records.clock_view(self._store.leases)
 
     @property
     def operation_counts(self) -> OperationCounts:
@@ -289,7 +247,7 @@ class StateMachine:
         """Return whether a batch was applied. If a node receives a snapshot instead of the log entry with its own
         batch, it gets no response to this batch, and calls `is_applied` instead.
         """
-        return self._records.origins.is_applied(origin, incarnation, sequence)
+        return self.records.origins.is_applied(origin, incarnation, sequence)
 
     @property
     def is_ready(self) -> bool:
@@ -528,12 +486,12 @@ class StateMachine:
         The next commit is delayed while expired sessions or deferred deletions are processed in slices, because a
         commit would have to finish all of them at once.
         """
-        has_many_sessions = self._records.sessions.changed_count >= CHANGED_SESSIONS_MAX
+        has_many_sessions = self.records.sessions.changed_count >= CHANGED_SESSIONS_MAX
         return (has_many_sessions or self._unflushed.is_due()) and not self._has_deferred
 
     @property
     def _has_deferred(self) -> bool:
-        return self._records.sessions.has_expired or bool(self._store.deferred_deletions)
+        return self.records.sessions.has_expired or bool(self._store.deferred_deletions)
 
     def commit(self) -> None:
         """Write all applied changes to disk, and return when they are synced. If nothing has changed since the last
@@ -555,7 +513,7 @@ class StateMachine:
         self._measure_room()
 
     def _commit(self) -> None:
-        records.write_changed(self._store, self._records)
+        records.write_changed(self._store, self.records)
         self._measure_use(self._store.txn)
         with self.while_committing():
             self._store.commit()
@@ -597,8 +555,8 @@ class StateMachine:
         """Delete a limited number of expired sessions, and write some tombstones of deferred deletions. Each call
         processes only some of the sessions and deletions, because there can be very many of them.
         """
-        if self._records.sessions.has_expired:
-            self._retry_when_full("expire", lambda: records.delete_expired_sessions(self._store, self._records))
+        if self.records.sessions.has_expired:
+            self._retry_when_full("expire", lambda: records.delete_expired_sessions(self._store, self.records))
         if self._store.deferred_deletions:
             # Write more tombstones than the last call of `apply` has written records. Otherwise, the number of waiting
             # tombstones could grow without end.
@@ -631,7 +589,7 @@ class StateMachine:
         self._finish_deferred()
         self.commit()
         reader = self._store.reader()
-        return snapshot.PreparedSnapshot(self._store.environment, reader, self.cluster_id, self._records.applied)
+        return snapshot.PreparedSnapshot(self._store.environment, reader, self.records.cluster_id, self.records.applied)
 
     def install(self, path: Path, meta: SnapshotMeta, *, is_verified: bool = False) -> None:
         """Replace the whole state by a received snapshot, and sync it. Before the replacement, this method waits for
@@ -652,8 +610,8 @@ class StateMachine:
         """
         assert meta.index >= self.applied_index, f"snapshot at {meta.index} behind applied {self.applied_index}"
         seal = snapshot.read_seal(path) if is_verified else snapshot.verify_snapshot(path)
-        if (seal.cluster_id, seal.meta) != (self.cluster_id, meta):
-            raise CorruptionError(f"{path} holds {seal}, not cluster {self.cluster_id:x} at {meta}")
+        if (seal.cluster_id, seal.meta) != (self.records.cluster_id, meta):
+            raise CorruptionError(f"{path} holds {seal}, not cluster {self.records.cluster_id:x} at {meta}")
         snapshot.stage(path, self._path, seal)
         self._application.members_version += 1
         self._swap_in()

@@ -173,7 +173,7 @@ async def test_a_follower_forwards_membership_changes(tmp_path: Path) -> None:
         assert after.member(7) is not None
         assert bench.forwarded == 1
         await eventually(lambda: all(7 in this.raft.membership.learners for this in members.values()))
-        assert await members[2].node.read(lambda machine: machine.table, timeout_s=10) == after
+        assert await members[2].node.read(lambda machine: machine.records.table, timeout_s=10) == after
 
 
 async def test_a_voter_is_never_removed_in_a_joint_phase_that_needs_it(tmp_path: Path) -> None:

@@ -35,12 +35,12 @@ class NewLeader:
     def __init__(self, latest: MemberTable) -> None:
         self.raft = SimpleNamespace(role=RoleName.LEADER, term=2)
         self.stopped = asyncio.get_running_loop().create_future()
-        self.table = MemberTable(())
+        self.records = SimpleNamespace(table=MemberTable(()))
         self._latest = latest
 
     async def read(self, job: Callable[[Any], Any], *, timeout_s: float) -> Any:
         assert timeout_s > 0
-        self.table = self._latest
+        self.records.table = self._latest
         return job(self)
 
 
@@ -48,7 +48,7 @@ async def test_a_new_leader_does_not_replace_a_tie_breaker_that_it_has_not_appli
     chosen = store_pb2.TieBreaker(address="file:///elsewhere", id=9)
     node: Any = NewLeader(MemberTable((), tie_breaker=chosen))
     keeper = TieBreakerKeeper(
-        cluster_id=7, table=lambda: node.table, is_ready=lambda: True, wanted=f"file://{tmp_path}"
+        cluster_id=7, table=lambda: node.records.table, is_ready=lambda: True, wanted=f"file://{tmp_path}"
     )
     members: Any = None  # A change would fail.
 

@@ -87,4 +87,4 @@ async def test_an_alarm_whose_response_cannot_be_built_is_not_raised(tmp_path: P
             await MaintenanceService(this.node, tmp_path).alarm(request, by_nobody(0.1))
 
         assert raised.value.outcome is Outcome.NOT_APPLIED
-        assert not this.machine.alarms
+        assert not this.machine.records.alarms

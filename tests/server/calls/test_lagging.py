@@ -47,7 +47,9 @@ async def answer_of(this: Member, call: Any) -> Any:
 
 async def write(this: Member, call: str) -> Any:
     """Call a method that an alarm blocks."""
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30, alarms=lambda: this.machine.alarms)
+    limits = Limits(
+        request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30, alarms=lambda: this.machine.records.alarms
+    )
     put = rpc_pb2.PutRequest(key=b"key")
     if call == "lease":
         lease = LeaseService(this.node, limits, min_ttl_s=1, hold_s=TIMEOUT_S, election_timeout_s=1.0)
@@ -104,10 +106,10 @@ async def test_a_member_does_not_leave_because_of_an_alarm_that_has_ended(member
     late.applier.is_held = True
     await alarm(members[1], rpc_pb2.AlarmRequest.DEACTIVATE)
 
-    leaving = asyncio.create_task(leave_when_outvoted(late.node, lambda: late.machine.alarms, lambda: {1, 3}))
+    leaving = asyncio.create_task(leave_when_outvoted(late.node, lambda: late.machine.records.alarms, lambda: {1, 3}))
     await settled()
     late.applier.release()
-    await eventually(lambda: not late.machine.alarms)
+    await eventually(lambda: not late.machine.records.alarms)
     await settled()
 
     assert not leaving.done()
@@ -116,7 +118,7 @@ async def test_a_member_does_not_leave_because_of_an_alarm_that_has_ended(member
 
 async def test_every_member_reports_that_authentication_was_enabled(members: dict[int, Member]) -> None:
     late = members[2]
-    gate = Gate(late.node, users=lambda: late.machine.users, tokens=lambda: late.machine.tokens)
+    gate = Gate(late.node, users=lambda: late.machine.records.users, tokens=lambda: late.machine.records.tokens)
     late.applier.is_held = True
     changes = [store_pb2.Command(auth=change) for change in switching_on()]
     await members[1].node.submit(commands(*changes), len(changes), caller=THE_NODE, timeout_s=TIMEOUT_S)

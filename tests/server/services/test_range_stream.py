@@ -184,7 +184,7 @@ async def test_a_stream_needs_the_permission_for_its_range_until_its_end(one: Me
     await fill(one, keys=1500, value_bytes=1000)
     changes = (*user_with("bob", (b"k", b"l", BOTH)), *switching_on())
     await submit(one, *(store_pb2.Command(auth=change) for change in changes))
-    bob, request = Caller("bob", one.machine.users.revision), rpc.RangeRequest(key=b"k", range_end=b"l")
+    bob, request = Caller("bob", one.machine.records.users.revision), rpc.RangeRequest(key=b"k", range_end=b"l")
     with pytest.raises(PermissionDenied):
         await merged(stream(one, ALL, bob))
     whole, _ = await merged(stream(one, request, bob))

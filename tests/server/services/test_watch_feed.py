@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -30,7 +31,7 @@ class Machine:
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.users = UserTable()
+        self.records = SimpleNamespace(users=UserTable())
 
     @property
     def revision(self) -> int:

@@ -44,7 +44,7 @@ def restarted(data_dir: DataDir) -> tuple[Membership, list[rpc_pb2.Member], froz
     wal, found = Wal.open(data_dir.wal_path)
     raft = recover_raft(RaftConfig(node_id=1), wal, found, machine, random.Random(1))
     machine.apply([entry for entry in found.entries if entry.index > machine.applied_index])
-    after = raft.membership, machine.members, machine.table.removed
+    after = raft.membership, machine.members, machine.records.table.removed
     machine.close(commit=False)
     wal.close()
     return after

@@ -214,13 +214,13 @@ def test_a_restored_data_directory_has_the_new_member_and_the_old_data(small: Pa
     assert identity.member_id == wanted.member_id
     assert DataDir.identity_in(wanted.data_dir) == identity
     machine = StateMachine.open(wanted.data_dir / "state")
-    assert machine.cluster_id == identity.cluster_id
+    assert machine.records.cluster_id == identity.cluster_id
     assert machine.members == wanted.initial_members()
     assert machine.membership == wanted.initial_membership()
     assert machine.applied_index == 3
     assert machine.revision == 202
     assert not machine.is_applied(1, 1, 1), "what the old members proposed means nothing here"
-    assert machine.alarms == ()
+    assert machine.records.alarms == ()
     lease = machine.leases.time_to_live(rpc_pb2.LeaseTimeToLiveRequest(ID=LEASE, keys=True))
     assert (lease.grantedTTL, list(lease.keys)) == (3600, [b"leased"])
     assert not list((wanted.data_dir / "state").glob("incoming*"))
@@ -447,7 +447,7 @@ def test_a_restored_cluster_never_has_the_id_of_an_earlier_one(small: Path, tmp_
     assert [len(of_members) for of_members in ids] == [1, 1, 1]
     assert len(set.union(*ids)) == 3
     machine = StateMachine.open(generations[-1][0] / "state")
-    assert {machine.cluster_id} == ids[-1]
+    assert {machine.records.cluster_id} == ids[-1]
     machine.close()
 
 

@@ -187,7 +187,7 @@ class Member:
             cluster_id=CLUSTER,
             incarnation=self.incarnation,
             members=self.machine.members,
-            removed=self.machine.table.removed,
+            removed=self.machine.records.table.removed,
             monitor=HealthMonitor(
                 Watchdogs(fsync_s=sick, apply_s=sick, loop_s=sick, recovery_s=self.afflictions.recovery_s),
                 clock=self.loop.time,

@@ -18,7 +18,7 @@ TIMEOUT_S = 1.0
 
 def draw_change(rng: random.Random, asked: Member, members: dict[int, Member]) -> store_pb2.MemberChange | None:
     """A change that the receiving node may accept; it is often refused."""
-    table = asked.machine.table
+    table = asked.machine.records.table
     known = {member.ID: member for member in table.members}
     spare = [node for node in sorted(members) if node not in known and node not in table.removed]
     learners = [node for node, member in sorted(known.items()) if member.isLearner]

@@ -115,7 +115,7 @@ class StateWatch:
         """
         kv = machine.hash_kv()
         membership = machine.membership
-        records: Any = machine._records
+        records: Any = machine.records
         leases = machine._store.leases
         text = repr(
             (
@@ -124,7 +124,7 @@ class StateWatch:
                 sorted(membership.outgoing_voters),
                 sorted(membership.learners),
                 sorted(membership.learners_next),
-                machine.table.encode(),
+                machine.records.table.encode(),
                 leases.clock_ms,
                 leases.set_hash,
                 sorted((origin, record.encode()) for origin, record in records.origins._records.items()),

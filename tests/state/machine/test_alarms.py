@@ -63,7 +63,7 @@ def test_alarms_survive_a_restart_and_a_snapshot(tmp_path: Path) -> None:
     again, other = open_machine(tmp_path / "state"), open_machine(tmp_path / "other")
     other.install(tmp_path / "snapshot", meta)
 
-    assert again.alarms == other.alarms == (Alarm(NOSPACE, 2, by_itself=True),)
+    assert again.records.alarms == other.records.alarms == (Alarm(NOSPACE, 2, by_itself=True),)
     again.close()
     other.close()
 
@@ -89,7 +89,7 @@ def test_the_number_of_alarms_for_unknown_members_is_limited(tmp_path: Path) -> 
     assert known.alarms[0].memberID == 100
     assert [answer.alarms[0].memberID for answer in of_members] == [one for one in MEMBERS for _ in range(2)]
     assert len(ended.alarms) == len(after.alarms) == 1
-    assert len(machine.alarms) == UNKNOWN_MEMBER_ALARMS_MAX + 2 * len(MEMBERS)
+    assert len(machine.records.alarms) == UNKNOWN_MEMBER_ALARMS_MAX + 2 * len(MEMBERS)
     machine.close()
 
 
@@ -100,7 +100,7 @@ def test_an_uncommitted_alarm_is_applied_again(tmp_path: Path) -> None:
     for number in range(40):
         apply(machine, put(b"k%d" % number, b"x" * 100_000))
 
-    assert machine.alarms == (Alarm(NOSPACE, 2),)
+    assert machine.records.alarms == (Alarm(NOSPACE, 2),)
     machine.close()
 
 

@@ -16,18 +16,18 @@ from tests.state.machine.support import apply, open_machine
 def raised(machine: StateMachine, version: int) -> int:
     """The cluster version after the leader has proposed this one."""
     apply(machine, store_pb2.Command(raise_version=version))
-    return machine.cluster_version
+    return machine.records.cluster_version
 
 
 def test_the_cluster_version_never_decreases(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
-    assert machine.cluster_version == 1
+    assert machine.records.cluster_version == 1
     assert raised(machine, CLUSTER_VERSION) == CLUSTER_VERSION
     assert raised(machine, 1) == CLUSTER_VERSION
     machine.close()
 
     machine = open_machine(tmp_path)
-    assert machine.cluster_version == CLUSTER_VERSION
+    assert machine.records.cluster_version == CLUSTER_VERSION
     machine.close()
 
 

@@ -26,7 +26,7 @@ def test_a_change_keeps_the_other_settings(tmp_path: Path) -> None:
     change(machine, voters=3)
 
     assert change(machine, replace_after_ms=0) == ClusterSettings(voters=3, replace_after_ms=0)
-    assert machine.settings.HasField("replace_after_ms")
+    assert machine.records.settings.HasField("replace_after_ms")
     machine.close()
 
 
@@ -46,7 +46,7 @@ def test_cluster_settings_survive_a_restart(tmp_path: Path) -> None:
     machine.close()
 
     machine = open_machine(tmp_path)
-    assert machine.settings == changed
+    assert machine.records.settings == changed
     machine.close()
 
 
@@ -71,5 +71,5 @@ def test_a_cluster_with_a_tie_breaker_keeps_its_number_of_voters(tmp_path: Path,
 
     machine.apply([Entry(machine.applied_index + 1, 1, EntryKind.MEMBERSHIP, record, membership)])
 
-    assert machine.settings == ClusterSettings(voters=kept)
+    assert machine.records.settings == ClusterSettings(voters=kept)
     machine.close()

@@ -43,7 +43,7 @@ def test_a_new_state_starts_at_index_zero_with_the_initial_members(tmp_path: Pat
 
     assert (machine.applied_index, machine.applied_term, machine.durable_index) == (0, 0, 0)
     assert (machine.revision, machine.compact_revision) == (1, -1)
-    assert machine.cluster_id == CLUSTER
+    assert machine.records.cluster_id == CLUSTER
     assert machine.membership == BOOTSTRAP.membership
     assert [member.name for member in machine.members] == ["n1", "n2", "n3"]
     machine.close()

@@ -42,7 +42,7 @@ def machine(tmp_path: Path) -> Iterator[StateMachine]:
 
 def caller(machine: StateMachine, name: str = "bob") -> Caller:
     """A user who has just signed in."""
-    return Caller(name, machine.users.revision)
+    return Caller(name, machine.records.users.revision)
 
 
 def kinds(answers: list[Any]) -> list[type]:
@@ -63,8 +63,8 @@ def test_commands_need_the_permissions_of_their_caller(machine: StateMachine) ->
 def test_each_command_of_a_batch_has_the_permissions_of_its_own_caller(machine: StateMachine) -> None:
     entry = batch(machine.applied_index + 1, *(put(b"bob/%d" % number) for number in range(5)))
     payload = store_pb2.CommandBatch.FromString(entry.data)
-    payload.callers.add(user="bob", auth_revision=machine.users.revision, commands=2)
-    payload.callers.add(user="eve", auth_revision=machine.users.revision, commands=1)
+    payload.callers.add(user="bob", auth_revision=machine.records.users.revision, commands=2)
+    payload.callers.add(user="eve", auth_revision=machine.records.users.revision, commands=1)
     payload.callers.add(is_node=True, commands=1)
     entry = type(entry)(entry.index, entry.term, entry.kind, payload.SerializeToString())
 
@@ -198,7 +198,7 @@ def test_adding_a_user_costs_about_the_same_whatever_their_number(machine: State
 def signed_in(machine: StateMachine, token: str, *, user: str = "bob", revision: int | None = None) -> Any:
     entry = store_pb2.SignIn(
         user=user,
-        auth_revision=machine.users.revision if revision is None else revision,
+        auth_revision=machine.records.users.revision if revision is None else revision,
         digest=digest_of(token),
         ttl_ms=1000,
     )
@@ -218,21 +218,21 @@ def test_a_token_ends_with_its_user_its_password_or_authentication(tmp_path: Pat
         assert not isinstance(signed_in(machine, "t"), RequestError)
         machine.commit()
         machine = crash_and_reopen(machine, tmp_path / str(number))
-        assert machine.tokens.find(digest_of("t")) == caller(machine)
+        assert machine.records.tokens.find(digest_of("t")) == caller(machine)
 
         apply(machine, *auth(end), caller=caller(machine, "root"))
 
-        assert machine.tokens.find(digest_of("t")) is None
+        assert machine.records.tokens.find(digest_of("t")) is None
         machine.close()
 
 
 def test_a_login_fails_if_the_password_changed_meanwhile(machine: StateMachine) -> None:
-    looked_at = machine.users.revision
+    looked_at = machine.records.users.revision
     new = change("user_change_password", name="bob", hashedPassword="new")
     apply(machine, *auth(new), caller=caller(machine, "root"))
 
     assert "authentication failed" in signed_in(machine, "t", revision=looked_at).message
-    assert machine.tokens.find(digest_of("t")) is None
+    assert machine.records.tokens.find(digest_of("t")) is None
 
 
 def test_tokens_expire_by_the_clock_of_the_log(machine: StateMachine) -> None:
@@ -249,8 +249,8 @@ def test_tokens_expire_by_the_clock_of_the_log(machine: StateMachine) -> None:
     apply(machine, Command(tokens_used=store_pb2.TokensUsed(digests=[digest_of("used")])))
     at(1300)
 
-    assert machine.tokens.find(digest_of("used")) == caller(machine)
-    assert machine.tokens.find(digest_of("idle")) is None
+    assert machine.records.tokens.find(digest_of("used")) == caller(machine)
+    assert machine.records.tokens.find(digest_of("idle")) is None
 
 
 # The state
@@ -264,9 +264,9 @@ def test_users_and_tokens_survive_a_crash_and_a_snapshot(machine: StateMachine, 
     meta = machine.prepare_snapshot()(tmp_path / "snapshot")
     other.install(tmp_path / "snapshot", meta)
 
-    assert other.users == machine.users
-    assert other.users.is_on
-    assert other.tokens.find(digest_of("t")) == caller(machine)
+    assert other.records.users == machine.records.users
+    assert other.records.users.is_on
+    assert other.records.tokens.find(digest_of("t")) == caller(machine)
     assert other.range(rpc.RangeRequest(key=b"x"), caller(other)).count == 0
     other.close()
 
@@ -282,7 +282,7 @@ def test_a_store_without_users_has_no_records_of_authentication(tmp_path: Path) 
     ]
     machine.commit()
 
-    assert machine.users.revision == 1
+    assert machine.records.users.revision == 1
     assert meta.committed(machine._store, b"auth") == []
     assert machine.range(rpc.RangeRequest(key=b"k")).count == 1
     machine.close()
