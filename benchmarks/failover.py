@@ -21,11 +21,10 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks import measure
+from benchmarks import measure, plots
 from benchmarks.failover_client import EtcdClient, NewKeys
 from benchmarks.failover_faults import FAULTS, Fault
 from benchmarks.failover_load import BackgroundLoad, full_rate
-from benchmarks.failover_plot import plot
 from benchmarks.failover_systems import System
 from benchmarks.runner import Result, against_option, benchmark, option
 from benchmarks.systems import note
@@ -291,7 +290,7 @@ def main(systems: list[str], faults: tuple[str, ...], rounds: int, loads: tuple[
                     started.append(stack.enter_context(System(name, own_disks=own_disks)))
                 found += measure_all(started, loads or ("idle", "half"), these, rounds)
     rows, played = summary(found), [asdict(round_) for round_ in found]
-    chart = partial(plot, played, {name: fault.title for name, fault in FAULTS.items()})
+    chart = partial(plots.outages, played, {name: fault.title for name, fault in FAULTS.items()})
     return Result({"summary": rows, "rounds": played}, table(rows), chart=chart)
 
 
