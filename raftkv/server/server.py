@@ -17,14 +17,13 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack, ExitStack, suppress
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from google.protobuf.message import Message
 
 from raftkv.config import ServerConfig
 from raftkv.disk import PinnedDirectory
-from raftkv.errors import NO_LEADER, ConfigError, DataLostError, Outcome, StorageError, Unavailable
+from raftkv.errors import ConfigError, DataLostError, StorageError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
@@ -37,24 +36,13 @@ from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor
 from raftkv.node.membership.transfer import step_down
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.node.snapshots import empty_directory
-from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
+from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
-from raftkv.raft.types import NodeId
-from raftkv.server.auth.authentication import gate_of
-from raftkv.server.auth.password_work import PasswordWork
-from raftkv.server.background.compaction import AutoCompaction, compaction_plans
-from raftkv.server.background.corruption import CorruptionCheck
-from raftkv.server.background.memory import LongCollections, keep_giving_back
-from raftkv.server.background.publish import publish
-from raftkv.server.background.settings import set_first
-from raftkv.server.background.space import SpaceAlarm
+from raftkv.server.background.memory import LongCollections
+from raftkv.server.background.tasks import background_tasks
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
-from raftkv.server.background.tokens import tell_of_tokens
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.calls.dispatch import Services
-from raftkv.server.calls.limits import Limits
-from raftkv.server.calls.long_reads import LongReadLimit
-from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, links, log_files, to_peers
+from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
     connected_peers,
@@ -65,51 +53,30 @@ from raftkv.server.membership import (
     reports_to,
     roster_of,
 )
-from raftkv.server.queues.key_queues import KeyQueues
-from raftkv.server.services.auth import AuthService
-from raftkv.server.services.batch_stream import BatchStreams
-from raftkv.server.services.batches import StoreService
-from raftkv.server.services.cluster import ClusterService
-from raftkv.server.services.drill import DrillService
-from raftkv.server.services.election import ElectionService
-from raftkv.server.services.flight import FlightService
-from raftkv.server.services.health import METHODS as HEALTH_METHODS
-from raftkv.server.services.health import HealthService
-from raftkv.server.services.kv import KvService
-from raftkv.server.services.lease import LeaseService
-from raftkv.server.services.lock import LockService
-from raftkv.server.services.maintenance import MaintenanceService
-from raftkv.server.services.range_stream import RangeStreamService
-from raftkv.server.services.report import ReportService
-from raftkv.server.services.settings import SettingsService
-from raftkv.server.services.tie_breaker import TieBreakerService
-from raftkv.server.services.watch import WatchService
+from raftkv.server.parts import Parts
+from raftkv.server.services.all_services import AllServices
 from raftkv.server.sources import MakeAnswers, Sources
 from raftkv.server.startup.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
 from raftkv.server.startup.certificates import open_peer_tls, open_tls
 from raftkv.server.startup.earlier_cluster import former_members_s
 from raftkv.server.startup.force_new_cluster import force_new_cluster
-from raftkv.server.startup.only_voter import STARTING, confirm_only_voter, must_wait
+from raftkv.server.startup.only_voter import STARTING, must_wait
 from raftkv.server.startup.reachable import with_current_host
-from raftkv.server.startup.rebuilding import leave_when_outvoted, regain_vote
 from raftkv.server.tie_breakers import Credentials
-from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.environment import check_host
-from raftkv.state.watch import WatchLimits
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
 from raftkv.storage.files import PinnedFiles
 from raftkv.storage.refusal import record_refusal, recorded_refusal
 from raftkv.transport import PeerTransport
-from raftkv.transport.peer_calls import ask_for_hash, hash_rpc, peer_rpc, shared_rpc
+from raftkv.transport.dialing import ClientContext
+from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
 MEMBER_CHANGES = (paths.MEMBER_LIST, paths.MEMBER_ADD, paths.MEMBER_PROMOTE, paths.MEMBER_UPDATE)
-PINNED_LOOK_S = 0.5
-GRPC_OVERHEAD_BYTES = 512 * 1024
 BATCH_BYTES_MAX = 8 * 1024 * 1024
 """Maximum size of a batch of operations in bytes. `--max-request-bytes` limits each operation in a batch."""
 DISK_WAIT_S = 3.0
@@ -126,8 +93,6 @@ FLIGHT_RECORD_CLOSE_S = 0.5
 """Time limit for writing the last lines of the flight record. The limit is short, because a hanging disk might be the
 reason why the node stops.
 """
-HOLD_BASE_S = 5.0
-"""The time limit of a request without a deadline is this time plus two election timeouts, as in etcd."""
 
 
 class Server:
@@ -173,26 +138,66 @@ class Server:
             raise
 
     async def _open(self) -> None:
+        tls = open_tls(self._config)
+        peer_tls = open_peer_tls(self._config)
+        data_dir, bootstrap = await self._open_data_dir(None if peer_tls is None else peer_tls.client_context)
+        raft = self._open_state(data_dir, bootstrap)
+        check_owner(self._config, data_dir.identity, self._machine.records.table)
+        warn_of_other_members(self._config, data_dir.identity, self._machine.records.table)
+        config = self._config = with_current_host(self._config, self._machine.records.table.member(raft.node_id))
+        if raft.node_id in self._machine.records.table.removed:
+            raise removed_error(data_dir.path, "its log says")
+        applier = self._open_node(raft, data_dir)
+        parts = self._open_cluster(data_dir, peer_tls, is_new=bootstrap is not None)
+        self._services = AllServices(parts, self._opened, lambda: sum(one.untaken_bytes for one in self._listeners))
+        self._listeners = self._make_listeners(parts, tls)
+        for listener in self._listeners:
+            self._opened.push_async_callback(listener.close, 0.0)
+            listener.bind()
+        if not config.force_new_cluster and must_wait(self.node, self._tie_breaker.port()):
+            parts.guard.hold(STARTING)
+        await self._transport.listen(config.listen_peer_urls)
+        is_alone = len(self.node.members) == 1
+        serve_at = asyncio.get_running_loop().time() + (former_members_s(config) if is_alone else 0.0)
+        self.node.flight.attach(links=self._transport.links, sync_since=parts.log_writer.in_flight_since)
+        if config.data_lost:
+            self.node.flight.note("rebuild", reason=config.data_lost)
+        self.node.start(
+            log_writer=parts.log_writer,
+            transport=to_peers(self._drill, self._transport),
+            applier=applier,
+            snapshot_dir=parts.snapshot_dir,
+        )
+        gc.collect()
+        gc.freeze()  # All objects that exist now live as long as the node, so garbage collections can skip them.
+        await self._wait_for_former_members(serve_at)
+        for listener in self._listeners:
+            await listener.open()
+        for name, work in background_tasks(parts, self._services):
+            self._in_background(work, f"raftkv-{name}")
+        long_collections = LongCollections()
+        gc.callbacks.append(long_collections)
+        self._opened.callback(gc.callbacks.remove, long_collections)
+
+    async def _open_data_dir(self, tls: ClientContext | None) -> tuple[DataDir, Bootstrap | None]:
+        """Open or create the data directory. Also returns the first state of a new member."""
         config = self._config
-        tls = open_tls(config)
-        peer_tls = open_peer_tls(config)
-        origin = await find_origin(config, None if peer_tls is None else peer_tls.client_context)
+        origin = await find_origin(config, tls)
         data_dir = DataDir.open(config.data_dir, create=origin.identity)
         self._opened.callback(self._close_data_dir, data_dir)
         self._directory = PinnedDirectory(data_dir.path)
         data_dir.files = PinnedFiles(self._directory)
         bootstrap = origin.bootstrap or correct_first_members(config, data_dir)
         if config.force_new_cluster and bootstrap is None:
-            await force_new_cluster(config, data_dir, None if peer_tls is None else peer_tls.client_context)
+            await force_new_cluster(config, data_dir, tls)
         if (refusal := recorded_refusal(data_dir.path)) is not None:
             raise refusal
         log.info("member %x of cluster %x", data_dir.identity.member_id, data_dir.identity.cluster_id)
-        raft = self._open_state(data_dir, bootstrap)
-        check_owner(config, data_dir.identity, self._machine.records.table)
-        warn_of_other_members(config, data_dir.identity, self._machine.records.table)
-        config = self._config = with_current_host(config, self._machine.records.table.member(raft.node_id))
-        if raft.node_id in self._machine.records.table.removed:
-            raise removed_error(data_dir.path, "its log says")
+        return data_dir, bootstrap
+
+    def _open_node(self, raft: Raft, data_dir: DataDir) -> Applier:
+        """Create the node, and start the threads of its state machine and its log."""
+        config = self._config
         self._tie_breaker = TieBreakerKeeper(
             cluster_id=data_dir.identity.cluster_id,
             table=lambda: self._machine.records.table,
@@ -213,7 +218,7 @@ class Server:
             members=self._machine.members,
             removed=self._machine.records.table.removed,
             flight=self._open_flight_record(data_dir),
-            monitor=self._open_monitor(data_dir, lambda: log_writer.in_flight_since()),
+            monitor=self._open_monitor(data_dir, lambda: self._log_writer.in_flight_since()),
             tie_breaker=self._tie_breaker.port,
         )
         self._opened.push_async_callback(self._record_refusal, data_dir)
@@ -221,21 +226,26 @@ class Server:
         applier = Applier(self._machine, post, wanted=(raft.node_id, data_dir.incarnation))
         applier.start()
         self._opened.push_async_callback(self._close_thread, "the state machine", applier.close)
-        log_writer = WalWriter(self._wal, failed=lambda error: post(Failed(error)))
-        self._opened.push_async_callback(self._close_thread, "the log", log_writer.close)
+        self._log_writer = WalWriter(self._wal, failed=lambda error: post(Failed(error)))
+        self._opened.push_async_callback(self._close_thread, "the log", self._log_writer.close)
+        return applier
+
+    def _open_cluster(self, data_dir: DataDir, peer_tls: Tls | None, *, is_new: bool) -> Parts:
+        """Create the transport, and the parts that manage the members."""
+        config, node_id = self._config, self.node.raft.node_id
         snapshot_dir = empty_directory(data_dir.path / "snapshots")
         self._members = members_of(self.node, lambda: self._transport)
-        guard = self._guard = LineageGuard(
+        guard = LineageGuard(
             self.node,
             self._machine,
             data_dir,
             PeerRecords(data_dir.path, files=data_dir.files),
             peer_urls=lambda: peer_urls_of(self.node.members, config.peer_urls),
-            is_new=bootstrap is not None,
+            is_new=is_new,
         )
         guard.forget(self.node.removed)
         self._transport = PeerTransport(
-            node_id=raft.node_id,
+            node_id=node_id,
             cluster_id=self.node.cluster_id,
             snapshot_dir=snapshot_dir,
             dial_overrides=dial_overrides(config),
@@ -256,91 +266,35 @@ class Server:
         )
         self._opened.push_async_callback(self._transport.close)
         self.node.on_new_term = self._transport.announce
-        self._versions = ClusterVersion(
+        versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,
             peers=lambda: dict.fromkeys(self._members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
             wait_s=config.cluster_version_wait_s,
         )
-        self.voters = VoterKeeper(
+        voters = VoterKeeper(
             self.node,
             self._members,
             settings=lambda: self._machine.records.settings,
             connected=lambda: connected_peers(self._transport),
-            zones=lambda: {raft.node_id: config.zone, **self._transport.zones()},
+            zones=lambda: {node_id: config.zone, **self._transport.zones()},
         )
-        self._services = self._make_services(snapshot_dir, log_writer)
-        self._listeners = self._make_listeners(log_writer, tls)
-        for listener in self._listeners:
-            self._opened.push_async_callback(listener.close, 0.0)
-            listener.bind()
-        if not config.force_new_cluster and must_wait(self.node, self._tie_breaker.port()):
-            guard.hold(STARTING)
-        await self._transport.listen(config.listen_peer_urls)
-        is_alone = len(self.node.members) == 1
-        serve_at = asyncio.get_running_loop().time() + (former_members_s(config) if is_alone else 0.0)
-        self.node.flight.attach(links=self._transport.links, sync_since=log_writer.in_flight_since)
-        if config.data_lost:
-            self.node.flight.note("rebuild", reason=config.data_lost)
-        self.node.start(
-            log_writer=log_writer,
-            transport=to_peers(self._drill, self._transport),
-            applier=applier,
+        return Parts(
+            config=config,
+            directory=self._directory,
             snapshot_dir=snapshot_dir,
+            space=self._space,
+            log_writer=self._log_writer,
+            machine=self._machine,
+            node=self.node,
+            transport=self._transport,
+            guard=guard,
+            members=self._members,
+            voters=voters,
+            versions=versions,
+            tie_breaker=self._tie_breaker,
+            drill=self._drill,
         )
-        gc.collect()
-        gc.freeze()  # All objects that exist now live as long as the node, so garbage collections can skip them.
-        await self._wait_for_former_members(serve_at)
-        for listener in self._listeners:
-            await listener.open()
-        publishing = publish(
-            self.node,
-            name=config.name,
-            client_urls=lambda member: with_current_host(config, member).client_urls,
-            unreachable=self._transport.unreachable,
-        )
-        self._in_background(publishing, "raftkv-publish")
-        self._in_background(guard.run(self._transport.announce), "raftkv-lineage")
-        self._in_background(guard.record_founder(), "raftkv-founder")
-        self._in_background(self._watch_directory(), "raftkv-directory")
-        if guard.held:
-            self._in_background(self._confirm_only_voter(), "raftkv-only-voter")
-        self._in_background(self._watches.run(), "raftkv-watches")
-        self._in_background(self._watches.notify_progress(), "raftkv-progress")
-        self._in_background(self._leases.run(), "raftkv-leases")
-        self._in_background(self._space_alarm().run(), "raftkv-space")
-        self._in_background(self._versions.run(), "raftkv-versions")
-        self._in_background(self.voters.run(), "raftkv-voters")
-        self._in_background(set_first(self.node, self._versions, config), "raftkv-settings")
-        self._in_background(self._tie_breaker.run(self.node, self._members), "raftkv-tie-breaker")
-        renewing = self._tie_breaker.keep_current(
-            self.node, self._members, may_renew=lambda: config.force_new_cluster or self._all_connected()
-        )
-        self._in_background(renewing, "raftkv-tie-breaker-term")
-        self._in_background(keep_giving_back(), "raftkv-memory")
-        if config.auto_rebuild:
-            leaving = leave_when_outvoted(
-                self.node, lambda: self._machine.records.alarms, lambda: connected_peers(self._transport)
-            )
-            self._in_background(leaving, "raftkv-outvoted")
-        self._in_background(regain_vote(self.node, self._members), "raftkv-regain-vote")
-        telling = tell_of_tokens(self.node, self._gate.take_used, token_ttl_s=config.auth_token_ttl_s)
-        self._in_background(telling, "raftkv-tokens")
-        self._in_background(self._gate.keep_users_fresh(), "raftkv-users")
-        check = CorruptionCheck(self.node, interval_s=config.corrupt_check_time_s, ask=self._hash_of)
-        self._in_background(check.run(), "raftkv-corruption")
-        machine = self._machine
-        for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use):
-            compaction = AutoCompaction(
-                self.node,
-                plan,
-                revisions=lambda: (machine.revision, machine.compact_revision),
-                clock=time.monotonic,
-            )
-            self._in_background(compaction.run(), "raftkv-compaction")
-        long_collections = LongCollections()
-        gc.callbacks.append(long_collections)
-        self._opened.callback(gc.callbacks.remove, long_collections)
 
     def _has_settings(self) -> bool:
         """Return whether the cluster can set up a tie-breaker now. If the flag `--voters` is given, the cluster must
@@ -375,21 +329,6 @@ class Server:
             await asyncio.wait([self.node.stopped], timeout=wait_s)
             if self.node.stopped.done():
                 self.node.stopped.result()
-
-    def _all_connected(self) -> bool:
-        """Whether the cluster has other members, and all of them have accepted this member's data."""
-        others = {member.ID for member in self.node.members} - {self.node.raft.node_id}
-        return bool(others) and others <= connected_peers(self._transport)
-
-    async def _confirm_only_voter(self) -> None:
-        port = self._tie_breaker.port()
-        await confirm_only_voter(self.node, port, all_connected=self._all_connected, hold=self._guard.hold)
-        self.node.campaign_if_alone()
-
-    async def _watch_directory(self) -> None:
-        while True:
-            await asyncio.sleep(PINNED_LOOK_S)
-            self._directory.check()
 
     async def _close_thread(self, what: str, close: Callable[[float], bool]) -> None:
         """Wait until a thread has finished writing to the disk, but give up if the disk hangs."""
@@ -463,16 +402,13 @@ class Server:
             task.cancel()
         await asyncio.gather(*self._background, return_exceptions=True)
         stepped_down = await step_down(self.node, timeout_s=STOP_S)
-        self._health.stop()
+        self._services.health.stop()
         draining = asyncio.create_task(self._close_ports(max(DRAIN_MIN_S, stop_at - loop.time()) + ANSWER_S))
         if stepped_down:
             with suppress(TimeoutError, Unavailable):
                 async with asyncio.timeout_at(stop_at):
                     await self.node.wait_for_leader()
-        await self._store.send_away()
-        self._watches.stop()  # Clients keep their watches open, so the server must end them.
-        self._leases.stop()
-        self._batches.stop()
+        await self._services.end_streams()
         await asyncio.wait([draining], timeout=DRAIN_MIN_S)
         while not draining.done() and not self.node.is_idle and loop.time() < stop_at:
             await asyncio.wait([draining], timeout=0.01)
@@ -486,21 +422,6 @@ class Server:
         connections of the remaining clients.
         """
         await asyncio.gather(*(listener.close(grace_s) for listener in self._listeners))
-
-    def _sources(self, log_writer: WalWriter) -> Sources:
-        return Sources(
-            config=self._config,
-            node=self.node,
-            services=self._services,
-            request_bytes_max=self._config.max_request_bytes + GRPC_OVERHEAD_BYTES,
-            log_writer=log_writer,
-            machine=self._machine,
-            voters=self.voters.watch,
-            watches=self._watches,
-            transport=self._transport,
-            client_traffic=self._client_traffic,
-            stopping=self._stopping,
-        )
 
     def _in_background(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Run a background task until the server stops. If a background task fails, the node stops."""
@@ -520,112 +441,29 @@ class Server:
         return (paths.NODE_REPORT, paths.FLIGHT_RECORD, *MEMBER_CHANGES, *drills)
 
     async def _ask_service(self, path: str, request: Message, timeout_s: float) -> Any:
-        return await self._services.ask(path, request, timeout_s=timeout_s)
+        return await self._services.dispatch.ask(path, request, timeout_s=timeout_s)
 
-    def _make_services(self, snapshot_dir: Path, log_writer: WalWriter) -> Services:
-        config = self._config
-        gate = self._gate = gate_of(self.node, self._machine, config)
-        self._opened.callback(gate.close)
-        limits = Limits(
-            request_bytes_max=config.max_request_bytes,
-            txn_ops_max=config.max_txn_ops,
-            quota_bytes=config.quota_backend_bytes,
-            alarms=lambda: self._machine.records.alarms,
-            is_undecided=self._versions.is_undecided,
-        )
-        maintenance = MaintenanceService(self.node, snapshot_dir, quota_bytes=config.quota_backend_bytes)
-        turns = LongReadLimit(
-            lambda: self._batches.untaken_bytes + sum(listener.untaken_bytes for listener in self._listeners)
-        )
-        self._store = StoreService(self.node, limits, turns, gate.audit)
-        hold_s = HOLD_BASE_S + 2 * config.election_timeout_ms / 1000
-        self._batches = BatchStreams(self._store.batch)
-        self._leases = LeaseService(
-            self.node,
-            limits,
-            min_ttl_s=min_ttl_s(
-                election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
-            ),
-            hold_s=hold_s,
-            election_timeout_s=config.election_timeout_ms / 1000,
-        )
-        self._watches = WatchService(
-            self.node,
-            WatchLimits(
-                watches_per_connection=config.max_watches_per_connection,
-                fragment_bytes=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
-            ),
-            users=lambda: self._machine.records.users,
-            who=gate.who,
-            audit=gate.audit,
-            progress_interval_s=config.watch_progress_notify_interval_s,
-            election_timeout_s=config.election_timeout_ms / 1000,
-        )
-        kv = KvService(self.node, limits, turns)
-        range_streams = RangeStreamService(self.node, turns)
-        queues = KeyQueues(kv, self._leases, self._watches, hold_s=hold_s)
-        elections = ElectionService(queues)
-        passwords = PasswordWork()
-        self._opened.callback(passwords.close)
-        self._health = HealthService(self.node, look_s=config.heartbeat_interval_ms / 1000)
-        cluster = ClusterService(self.node, self._members)
-        services = (
-            kv,
-            self._store,
-            self._leases,
-            LockService(queues, kv),
-            elections,
-            cluster,
-            SettingsService(self.node, self._versions),
-            TieBreakerService(self.node, self._members, self._tie_breaker, self._versions, self._transport),
-            maintenance,
-            self._health,
-            AuthService(self.node, gate, passwords, self._versions, token_ttl_s=config.auth_token_ttl_s),
-            FlightService(self.node, config.name),
-            ReportService(
-                self.node,
-                config,
-                machine=self._machine,
-                transport=self._transport,
-                links=lambda: links(self._drill, self._transport),
-                watches=self._watches,
-                free_bytes=lambda: self._space.free_bytes,
-                log_syncs=log_writer.sync_durations,
-                voters=self.voters.watch,
-                tie_breaker_refusal=lambda: self._tie_breaker.refusal,
-                guard=self._guard,
-            ),
-            *(() if self._drill is None else (DrillService(self.node, self._drill, config.data_dir),)),
-        )
-        return Services(
-            self.node,
-            {path: serve for service in services for path, serve in service.methods().items()},
-            gate=gate,
-            streams={
-                paths.WATCH: self._watches.watch,
-                paths.LEASE_KEEP_ALIVE: self._leases.keep_alive,
-                paths.BATCHES: self._batches.serve,
-            },
-            grouped={
-                **kv.grouped(),
-                **self._leases.grouped(),
-                **cluster.grouped(),
-                **maintenance.grouped(),
-            },
-            many={**range_streams.many(), **maintenance.many(), **elections.many(), **self._health.many()},
-            patient=frozenset({paths.LOCK, paths.CAMPAIGN}),
-            hold_s=hold_s,
-            others=HEALTH_METHODS,
-        )
-
-    def _make_listeners(self, log_writer: WalWriter, tls: Tls | None) -> list[Listener]:
+    def _make_listeners(self, parts: Parts, tls: Tls | None) -> list[Listener]:
         """Create the listeners for the client ports. The port for clients serves gRPC and plain HTTP, unless there is
         another port for plain HTTP, as in etcd.
         """
         config = self._config
-        answers = self._make_answers(self._sources(log_writer))
-        request_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
-        rpcs = dict(self._services.rpcs)
+        request_bytes_max = self._services.message_bytes_max
+        sources = Sources(
+            config=config,
+            node=self.node,
+            services=self._services.dispatch,
+            request_bytes_max=request_bytes_max,
+            log_writer=parts.log_writer,
+            machine=parts.machine,
+            voters=parts.voters.watch,
+            watches=self._services.watches,
+            transport=parts.transport,
+            client_traffic=self._client_traffic,
+            stopping=self._stopping,
+        )
+        answers = self._make_answers(sources)
+        rpcs = dict(self._services.dispatch.rpcs)
         batch_bytes_max = max(BATCH_BYTES_MAX, request_bytes_max)
         rpcs[paths.BATCHES] = replace(rpcs[paths.BATCHES], message_bytes_max=batch_bytes_max)
         http_urls, metrics_urls = config.listen_client_http_urls, config.listen_metrics_urls
@@ -643,26 +481,6 @@ class Server:
             Listener(metrics_urls, flag="--listen-metrics-urls", answer=answers.monitors, tls=tls),
         )
         return [clients, *others]
-
-    def _space_alarm(self) -> SpaceAlarm:
-        machine = self._machine
-        return SpaceAlarm(
-            self.node,
-            quota_bytes=self._config.quota_backend_bytes,
-            in_use=lambda: machine.bytes_in_use,
-            alarms=lambda: machine.records.alarms,
-            watch=self.voters.watch,
-        )
-
-    async def _hash_of(self, member: NodeId, revision: int, timeout_s: float) -> rpc_pb2.HashKVResponse:
-        """Ask a member, which might be this node, for the hash of its data."""
-        if member == self.node.raft.node_id:
-            request = rpc_pb2.HashKVRequest(revision=revision)
-            return cast(rpc_pb2.HashKVResponse, await self._ask_service(paths.HASH_KV, request, timeout_s))
-        address = self._transport.addresses().get(member)
-        if address is None:
-            raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
-        return await ask_for_hash(address, revision, timeout_s=timeout_s, tls=self._transport.client_context)
 
 
 def _own_hello(data_dir: DataDir, config: ServerConfig) -> peer_pb2.Hello:

@@ -20,7 +20,7 @@ from raftkv.node import ApplyQueue
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server import Answers, server
-from raftkv.server.background import tie_breaker
+from raftkv.server.background import tasks, tie_breaker
 from raftkv.server.services import report
 from raftkv.server.startup import earlier_cluster, force_new_cluster, rebuilding
 from raftkv.state.machine import StateMachine, StoreLimits
@@ -118,9 +118,9 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
             "Applier": partial(_Applier, network, looked_at),
             "WalWriter": partial(_Log, network),
             "gc": SimpleNamespace(collect=_nothing, freeze=_nothing, callbacks=[]),
-            "keep_giving_back": partial(asyncio.sleep, 0),
             "random": SimpleNamespace(Random=lambda: random.Random(rng.getrandbits(64))),
         },
+        tasks: {"keep_giving_back": partial(asyncio.sleep, 0)},
         server.Server: {
             "_open_monitor": open_monitor,
             "_open_flight_record": lambda _, data_dir: FlightRecord(run=data_dir.incarnation, clock=network.time),

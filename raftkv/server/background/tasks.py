@@ -1,0 +1,115 @@
+"""The list of the background tasks of a node."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Coroutine, Iterator
+from functools import partial
+from typing import Any, cast
+
+from raftkv.disk import PinnedDirectory
+from raftkv.errors import NO_LEADER, Outcome, Unavailable
+from raftkv.pb import paths, rpc_pb2
+from raftkv.raft.types import NodeId
+from raftkv.server.background.compaction import AutoCompaction, compaction_plans
+from raftkv.server.background.corruption import CorruptionCheck
+from raftkv.server.background.memory import keep_giving_back
+from raftkv.server.background.publish import publish
+from raftkv.server.background.settings import set_first
+from raftkv.server.background.space import SpaceAlarm
+from raftkv.server.background.tokens import tell_of_tokens
+from raftkv.server.membership import (
+    connected_peers,
+)
+from raftkv.server.parts import Parts
+from raftkv.server.services.all_services import AllServices
+from raftkv.server.startup.only_voter import confirm_only_voter
+from raftkv.server.startup.reachable import with_current_host
+from raftkv.server.startup.rebuilding import leave_when_outvoted, regain_vote
+from raftkv.transport.peer_calls import ask_for_hash
+
+PINNED_LOOK_S = 0.5
+
+
+def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
+    """Yield the name and the work of each task. The simulator's seeds depend on their order."""
+    config, node, machine, transport = parts.config, parts.node, parts.machine, parts.transport
+    publishing = publish(
+        node,
+        name=config.name,
+        client_urls=lambda member: with_current_host(config, member).client_urls,
+        unreachable=transport.unreachable,
+    )
+    yield "publish", publishing
+    yield "lineage", parts.guard.run(transport.announce)
+    yield "founder", parts.guard.record_founder()
+    yield "directory", _watch_directory(parts.directory)
+    if parts.guard.held:
+        yield "only-voter", _confirm_only_voter(parts)
+    yield "watches", services.watches.run()
+    yield "progress", services.watches.notify_progress()
+    yield "leases", services.leases.run()
+    yield "space", _space_alarm(parts).run()
+    yield "versions", parts.versions.run()
+    yield "voters", parts.voters.run()
+    yield "settings", set_first(node, parts.versions, config)
+    yield "tie-breaker", parts.tie_breaker.run(node, parts.members)
+    renewing = parts.tie_breaker.keep_current(
+        node, parts.members, may_renew=lambda: config.force_new_cluster or _all_connected(parts)
+    )
+    yield "tie-breaker-term", renewing
+    yield "memory", keep_giving_back()
+    if config.auto_rebuild:
+        yield "outvoted", leave_when_outvoted(node, lambda: machine.records.alarms, lambda: connected_peers(transport))
+    yield "regain-vote", regain_vote(node, parts.members)
+    yield "tokens", tell_of_tokens(node, services.gate.take_used, token_ttl_s=config.auth_token_ttl_s)
+    yield "users", services.gate.keep_users_fresh()
+    check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
+    yield "corruption", check.run()
+    for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use):
+        compaction = AutoCompaction(
+            node, plan, revisions=lambda: (machine.revision, machine.compact_revision), clock=time.monotonic
+        )
+        yield "compaction", compaction.run()
+
+
+def _all_connected(parts: Parts) -> bool:
+    """Whether the cluster has other members, and all of them have accepted this member's data."""
+    others = {member.ID for member in parts.node.members} - {parts.node.raft.node_id}
+    return bool(others) and others <= connected_peers(parts.transport)
+
+
+async def _confirm_only_voter(parts: Parts) -> None:
+    port = parts.tie_breaker.port()
+    await confirm_only_voter(parts.node, port, all_connected=partial(_all_connected, parts), hold=parts.guard.hold)
+    parts.node.campaign_if_alone()
+
+
+async def _watch_directory(directory: PinnedDirectory) -> None:
+    while True:
+        await asyncio.sleep(PINNED_LOOK_S)
+        directory.check()
+
+
+def _space_alarm(parts: Parts) -> SpaceAlarm:
+    return SpaceAlarm(
+        parts.node,
+        quota_bytes=parts.config.quota_backend_bytes,
+        in_use=lambda: parts.machine.bytes_in_use,
+        alarms=lambda: parts.machine.records.alarms,
+        watch=parts.voters.watch,
+    )
+
+
+async def _hash_of(
+    parts: Parts, services: AllServices, member: NodeId, revision: int, timeout_s: float
+) -> rpc_pb2.HashKVResponse:
+    """Ask a member, which might be this node, for the hash of its data."""
+    if member == parts.node.raft.node_id:
+        request = rpc_pb2.HashKVRequest(revision=revision)
+        return cast(rpc_pb2.HashKVResponse, await services.dispatch.ask(paths.HASH_KV, request, timeout_s=timeout_s))
+    address = parts.transport.addresses().get(member)
+    if address is None:
+        raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
+    return await ask_for_hash(address, revision, timeout_s=timeout_s, tls=parts.transport.client_context)

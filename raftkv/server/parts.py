@@ -1,0 +1,40 @@
+"""The parts of a node from which its services and background tasks are built."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from raftkv.config import ServerConfig
+from raftkv.disk import PinnedDirectory
+from raftkv.node import Node
+from raftkv.node.health.watchdogs import DiskSpace
+from raftkv.node.membership.members import Members
+from raftkv.node.membership.voter_keeper import VoterKeeper
+from raftkv.server.background.tie_breaker import TieBreakerKeeper
+from raftkv.server.background.versions import ClusterVersion
+from raftkv.server.drill_faults import DrillFaults
+from raftkv.server.lineage_guard import LineageGuard
+from raftkv.state.machine import StateMachine
+from raftkv.storage import WalWriter
+from raftkv.transport import PeerTransport
+
+
+@dataclass(frozen=True, kw_only=True)
+class Parts:
+    """What `Server` has opened before it serves clients. `drill` is None without `--enable-drills`."""
+
+    config: ServerConfig
+    directory: PinnedDirectory
+    snapshot_dir: Path
+    space: DiskSpace
+    log_writer: WalWriter
+    machine: StateMachine
+    node: Node
+    transport: PeerTransport
+    guard: LineageGuard
+    members: Members
+    voters: VoterKeeper
+    versions: ClusterVersion
+    tie_breaker: TieBreakerKeeper
+    drill: DrillFaults | None

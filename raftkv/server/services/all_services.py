@@ -1,0 +1,155 @@
+"""Creates all gRPC services of a node, and connects them to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+
+from raftkv.pb import paths
+from raftkv.server.auth.authentication import gate_of
+from raftkv.server.auth.password_work import PasswordWork
+from raftkv.server.calls.dispatch import Services
+from raftkv.server.calls.limits import Limits
+from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.drill_faults import links
+from raftkv.server.parts import Parts
+from raftkv.server.queues.key_queues import KeyQueues
+from raftkv.server.services.auth import AuthService
+from raftkv.server.services.batch_stream import BatchStreams
+from raftkv.server.services.batches import StoreService
+from raftkv.server.services.cluster import ClusterService
+from raftkv.server.services.drill import DrillService
+from raftkv.server.services.election import ElectionService
+from raftkv.server.services.flight import FlightService
+from raftkv.server.services.health import METHODS as HEALTH_METHODS
+from raftkv.server.services.health import HealthService
+from raftkv.server.services.kv import KvService
+from raftkv.server.services.lease import LeaseService
+from raftkv.server.services.lock import LockService
+from raftkv.server.services.maintenance import MaintenanceService
+from raftkv.server.services.range_stream import RangeStreamService
+from raftkv.server.services.report import ReportService
+from raftkv.server.services.settings import SettingsService
+from raftkv.server.services.tie_breaker import TieBreakerService
+from raftkv.server.services.watch import WatchService
+from raftkv.state.lease.validate import min_ttl_s
+from raftkv.state.watch import WatchLimits
+
+GRPC_OVERHEAD_BYTES = 512 * 1024
+HOLD_BASE_S = 5.0
+"""A request without a deadline may take this time plus two election timeouts, as in etcd."""
+
+
+class AllServices:
+    """The services of a node. `dispatch` passes each call to one of them.
+
+    Args:
+        opened: receives what must be closed when the node has stopped.
+        untaken_bytes: returns the size of the responses that wait in the connections of clients.
+    """
+
+    def __init__(self, parts: Parts, opened: AsyncExitStack, untaken_bytes: Callable[[], int]) -> None:
+        config, node, machine = parts.config, parts.node, parts.machine
+        self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
+        gate = self.gate = gate_of(node, machine, config)
+        opened.callback(gate.close)
+        limits = Limits(
+            request_bytes_max=config.max_request_bytes,
+            txn_ops_max=config.max_txn_ops,
+            quota_bytes=config.quota_backend_bytes,
+            alarms=lambda: machine.records.alarms,
+            is_undecided=parts.versions.is_undecided,
+        )
+        maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=config.quota_backend_bytes)
+        turns = LongReadLimit(lambda: self._batches.untaken_bytes + untaken_bytes())
+        self._store = StoreService(node, limits, turns, gate.audit)
+        hold_s = HOLD_BASE_S + 2 * config.election_timeout_ms / 1000
+        self._batches = BatchStreams(self._store.batch)
+        self.leases = LeaseService(
+            node,
+            limits,
+            min_ttl_s=min_ttl_s(
+                election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
+            ),
+            hold_s=hold_s,
+            election_timeout_s=config.election_timeout_ms / 1000,
+        )
+        self.watches = WatchService(
+            node,
+            WatchLimits(
+                watches_per_connection=config.max_watches_per_connection,
+                fragment_bytes=self.message_bytes_max,
+            ),
+            users=lambda: machine.records.users,
+            who=gate.who,
+            audit=gate.audit,
+            progress_interval_s=config.watch_progress_notify_interval_s,
+            election_timeout_s=config.election_timeout_ms / 1000,
+        )
+        kv = KvService(node, limits, turns)
+        range_streams = RangeStreamService(node, turns)
+        queues = KeyQueues(kv, self.leases, self.watches, hold_s=hold_s)
+        elections = ElectionService(queues)
+        passwords = PasswordWork()
+        opened.callback(passwords.close)
+        self.health = HealthService(node, look_s=config.heartbeat_interval_ms / 1000)
+        cluster = ClusterService(node, parts.members)
+        services = (
+            kv,
+            self._store,
+            self.leases,
+            LockService(queues, kv),
+            elections,
+            cluster,
+            SettingsService(node, parts.versions),
+            TieBreakerService(node, parts.members, parts.tie_breaker, parts.versions, parts.transport),
+            maintenance,
+            self.health,
+            AuthService(node, gate, passwords, parts.versions, token_ttl_s=config.auth_token_ttl_s),
+            FlightService(node, config.name),
+            _report_service(parts, self.watches),
+            *(() if parts.drill is None else (DrillService(node, parts.drill, config.data_dir),)),
+        )
+        self.dispatch = Services(
+            node,
+            {path: serve for service in services for path, serve in service.methods().items()},
+            gate=gate,
+            streams={
+                paths.WATCH: self.watches.watch,
+                paths.LEASE_KEEP_ALIVE: self.leases.keep_alive,
+                paths.BATCHES: self._batches.serve,
+            },
+            grouped={
+                **kv.grouped(),
+                **self.leases.grouped(),
+                **cluster.grouped(),
+                **maintenance.grouped(),
+            },
+            many={**range_streams.many(), **maintenance.many(), **elections.many(), **self.health.many()},
+            patient=frozenset({paths.LOCK, paths.CAMPAIGN}),
+            hold_s=hold_s,
+            others=HEALTH_METHODS,
+        )
+
+    async def end_streams(self) -> None:
+        """Send clients to other members, and end the streams that they would keep open for ever."""
+        await self._store.send_away()
+        self.watches.stop()
+        self.leases.stop()
+        self._batches.stop()
+
+
+def _report_service(parts: Parts, watches: WatchService) -> ReportService:
+    return ReportService(
+        parts.node,
+        parts.config,
+        machine=parts.machine,
+        transport=parts.transport,
+        links=lambda: links(parts.drill, parts.transport),
+        watches=watches,
+        free_bytes=lambda: parts.space.free_bytes,
+        log_syncs=parts.log_writer.sync_durations,
+        voters=parts.voters.watch,
+        tie_breaker_refusal=lambda: parts.tie_breaker.refusal,
+        guard=parts.guard,
+    )
