@@ -68,9 +68,7 @@ REPLACE_AFTER_S = 300.0
 
 
 def member_id(peer_urls: tuple[str, ...], token: str) -> NodeId:
-    """Compute the ID of an initial member from its peer URLs and the cluster token, as in etcd, so that every node
-    computes the same ID.
-    """
+    """Compute the ID of an initial member as etcd does, so that every node gets the same one."""
     digest = hashlib.sha1(("".join(sorted(peer_urls)) + token).encode(), usedforsecurity=False).digest()
     return int.from_bytes(digest[:8], "big") or 1
 
@@ -257,17 +255,15 @@ class ServerConfig:
 
     @property
     def _peer_urls(self) -> tuple[str, ...]:
-        """Peer URLs that this node advertises, before `reachable_host` replaces wildcard addresses. Member IDs are
-        computed from the peer URLs without `reachable_host`, because a host's address might change.
+        """Peer URLs before `reachable_host` replaces wildcards. Member IDs follow from these, because a host's address
+        might change.
         """
         urls = self.initial_advertise_peer_urls or self.listen_peer_urls
         return self.initial_cluster.get(self.name, urls) if any(map(has_wildcard, urls)) else urls
 
     @property
     def client_urls(self) -> tuple[str, ...]:
-        """Client URLs to advertise. The result contains no Unix sockets, because only programs on this host can connect
-        to them.
-        """
+        """Client URLs to advertise; by default without Unix sockets, which other hosts cannot use."""
         return self._reachable(self.advertise_client_urls or _on_network(self.listen_client_urls))
 
     @property
@@ -315,9 +311,7 @@ class ServerConfig:
         return cluster_id([member_id(urls, self.initial_cluster_token) for urls in self.members_by_name.values()])
 
     def initial_members(self) -> list[rpc_pb2.Member]:
-        """Return the members with which a new cluster begins, sorted by member ID. Every node that starts the cluster
-        gets the same list.
-        """
+        """Return the members with which a new cluster begins, sorted by ID, and so the same on every node."""
         members = [
             rpc_pb2.Member(ID=member_id(urls, self.initial_cluster_token), name=name, peerURLs=self._reachable(urls))
             for name, urls in self.members_by_name.items()

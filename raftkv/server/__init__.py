@@ -9,37 +9,28 @@
                      (waits for the end     (ReadIndex)      (serializable)
                       of an election)
 
-Clients can send every request to every node, which forwards it to the leader if necessary. During an election, a
-request waits for the new leader until the client's deadline. If a write fails, the gRPC trailer `raftkv-outcome` is
-`not-applied`, or `unknown` if the write might have been applied.
+Every node accepts every request, and forwards it to the leader if necessary. During an election, a request waits until
+the client's deadline. If a write fails, the gRPC trailer `raftkv-outcome` is `not-applied` or `unknown`.
 
-raftkv's own client sends its operations in batches. Most batches of a connection share one gRPC stream, and the server
-can answer them in any order (`services/batch_stream.py`). `services/batches.py` explains what a batch can contain.
+raftkv's own client sends batches of operations (`services/batches.py`). Most of them share one gRPC stream, and are
+answered in any order (`services/batch_stream.py`).
 
 | part | content |
 |---|---|
-| `services/` | the RPCs, one service per file |
+| `services/` | the RPCs, one service per file; `all_services.py` creates them |
 | `calls/`, `auth/` | what all RPCs share: dispatch, deadlines, limits, and the identity of the caller |
-| `queues/` | the queues of keys behind locks and elections |
-| `background/` | background tasks of a running node |
+| `queues/` | locks and elections: queues of keys, built from ordinary transactions, watches and leases |
+| `background/` | background tasks, such as the alarms NOSPACE and CORRUPT; `tasks.py` lists them |
 | `gateway/`, `metrics/`, `page/` | plain HTTP, with an interface to the server in `sources.py` |
 | `startup/` | which member a node is, and what it does when its data is lost |
 | `server.py` | starts and stops a whole node: directories, log, state machine, core, transport and the above |
 
-An RPC method knows its caller only through the interface in `raftkv.net.listeners.call`, so the same method serves gRPC
-and JSON.
+An RPC method sees its caller only through `raftkv.net.listeners.call`, so the same method serves gRPC and JSON.
 
-`services/watch.py` serves the streams on which clients watch keys. `services/watch_feed.py` reads the changes of keys
-from the store, and `raftkv.state.watch` distributes the changes to the watches. A lock or an election is a queue of
-keys (`queues/key_queues.py`). raftkv builds these queues with the same transactions, watches and leases that clients
-can use.
+For watches, `services/watch_feed.py` reads the changes from the store, `raftkv.state.watch` distributes them, and
+`services/watch.py` serves the streams.
 
-A node automatically raises two kinds of alarms, NOSPACE and CORRUPT. NOSPACE means that a node's database is too large
-(`background/space.py`). CORRUPT means that the data of the members differs (`background/corruption.py`).
-`calls/limits.py` rejects the writes that an active alarm forbids.
-
-Limits: the cluster cannot be downgraded, so the RPC Downgrade rejects every target version. A node answers no requests
-while it defragments its database.
+Limits: the RPC Downgrade rejects every target version. A node answers no requests while it defragments its database.
 """
 
 from __future__ import annotations

@@ -2,10 +2,9 @@
 
 {"time":"2026-01-31T12:00:00.123Z","user":"bob","cn":"","address":"10.0.0.7:51234","method":"KV/Put","key":"config/mode","result":"OK"}
 
-Successful reads are not logged, because there are many and they change nothing. A thread writes the audit log to a file
-or to stderr. If the thread that writes the audit log falls behind, lines are dropped, and the node's log says how many.
-A full audit log file gets the suffix `.1`, and replaces the older file with this suffix. The audit log thus takes at
-most twice `BYTES_MAX` on disk.
+Successful reads are not logged, because there are many and they change nothing. A thread writes the lines. If it falls
+behind, lines are dropped, and the next one says how many. A full file gets the suffix `.1` and replaces the older one,
+so the log takes at most twice `BYTES_MAX`.
 """
 
 from __future__ import annotations
@@ -34,9 +33,7 @@ FLAG: Final = "--audit-log"
 BYTES_MAX: Final = 64 << 20
 WAITING_MAX: Final = 10_000
 KEYS_MAX: Final = 20
-"""Maximum number of keys in one line of the audit log. If a transaction has more than `KEYS_MAX` keys, the audit log
-also contains their total number.
-"""
+"""Maximum number of keys in one line. For a transaction with more, their total number is logged, too."""
 TEXT_MAX: Final = 200
 
 READS: Final = frozenset(
@@ -70,20 +67,15 @@ _METHODS: Final = {
     "range": paths.RANGE,
 }
 _TOLD: Final = ("key", "range_end", "name", "user", "role", "ID", "lease", "revision", "targetID", "action", "alarm")
-"""Fields of a request that are copied to the audit log. The audit log omits all other fields, such as passwords and
-values.
-"""
+"""The only fields of a request that are logged. Passwords and values are not among them."""
 _RIGHTS: Final = {number: name for name, number in auth_pb2.Permission.Type.items()}
 
 
 class AuditLog:
-    """The audit log of one node.
-
-    Args:
-        where: `stderr`, or the path of the file to which the audit log is appended.
+    """The audit log of one node. `where` is `stderr`, or a file to append to.
 
     Raises:
-        ConfigError: the file for the audit log cannot be written.
+        ConfigError: the file cannot be written.
     """
 
     def __init__(self, where: str) -> None:
@@ -91,9 +83,7 @@ class AuditLog:
         self._file = self._open()
         is_replaced = self._path is not None and self._path.is_file() and not self._path.is_relative_to("/dev")
         self._replaced = self._path if is_replaced else None
-        """The file that is renamed when it is full. The value is None for a pipe, which has no size, and for
-        `/dev/stdout`, which other programs need, too.
-        """
+        """The file to rename when it is full. None for a pipe, and for `/dev/stdout`, which other programs need."""
         self._full_bytes = BYTES_MAX
         """When the current file of the audit log has this size, the log continues in a new file."""
         self._lines: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
@@ -157,9 +147,7 @@ class AuditLog:
             self._file.close()
 
     def _begin_next(self, path: Path) -> None:
-        """Continue the audit log in a new file. If no new file can be created, the audit log continues in the current
-        file, and tries again after another `BYTES_MAX` bytes.
-        """
+        """Continue in a new file. If that fails, keep the current one, and try again after `BYTES_MAX` more bytes."""
         try:
             # The file was deleted, or an earlier attempt to rename it failed halfway.
             with suppress(FileNotFoundError):

@@ -1,12 +1,11 @@
-"""Faults that a node simulates during a drill.
+"""Faults that a node with --enable-drills simulates during a drill.
 
     Drill service ──► DrillFaults ◄── checked by ── DrillFiles (files of the log), DrillTransport (messages to peers),
                       one fault with                `from_peers` (messages from peers)
                       a time limit
 
-Faults can be simulated only if the node was started with --enable-drills. Every simulated fault ends by itself, so that
-an aborted drill leaves nothing broken. To test a crash or a pause, `services/drill.py` kills or pauses the whole
-process.
+Every fault ends by itself, so that an aborted drill leaves nothing broken. For a crash or a pause, `services/drill.py`
+kills or pauses the whole process.
 """
 
 from __future__ import annotations
@@ -74,9 +73,7 @@ class DrillFaults:
 
 
 def log_files(faults: DrillFaults | None, files: FileSystem) -> FileSystem:
-    """Return the functions with which the log accesses its files. If drills are enabled, these file functions can
-    simulate a broken disk.
-    """
+    """Return the file system for the log, which can simulate a broken disk if drills are enabled."""
     return files if faults is None else DrillFiles(files, faults)
 
 
@@ -88,9 +85,7 @@ def to_peers(faults: DrillFaults | None, transport: TransportPort) -> TransportP
 def from_peers(
     faults: DrillFaults | None, report: Callable[[TransportEvent], None]
 ) -> Callable[[TransportEvent], None]:
-    """Return the function that handles messages from peers. If drills are disabled, this function returns `report`
-    unchanged. During a drill that cuts off this node's incoming messages, the returned function drops all messages.
-    """
+    """Wrap `report`, so that it drops the messages from peers while a drill cuts them off."""
     if faults is None:
         return report
 
@@ -102,9 +97,7 @@ def from_peers(
 
 
 def links(faults: DrillFaults | None, transport: PeerTransport) -> dict[NodeId, str | None]:
-    """Return for each peer the problem with its connection; None if there is no problem. During a drill that drops
-    messages, every peer counts as cut off, although the connections stay open.
-    """
+    """Return the problem of each peer's connection, or None. While a drill drops messages, all count as cut off."""
     if faults is None or faults.fault not in DEAF | MUTE:
         return transport.links()
     return dict.fromkeys(transport.links(), CUT_OFF)
@@ -118,9 +111,7 @@ def free_space(faults: DrillFaults | None) -> Callable[[Path], int]:
 
 
 class DrillTransport:
-    """Sends messages to peers, but drops them during a drill that cuts off this node's outgoing messages. Sending a
-    snapshot also fails during a drill that cuts off incoming messages, because the peer's response would be lost.
-    """
+    """Drops outgoing messages during a drill. A snapshot also fails if only its response would be dropped."""
 
     def __init__(self, transport: TransportPort, faults: DrillFaults) -> None:
         self._transport = transport
@@ -141,9 +132,7 @@ class DrillTransport:
 
 
 class DrillFiles:
-    """Accesses the files of the log, and simulates a disk that hangs or is full during a drill. Reads from the
-    simulated disk always succeed, because the data that a node reads is in memory.
-    """
+    """Simulates a hanging or full disk for the log. Reads always succeed, because a node reads from memory."""
 
     def __init__(self, files: FileSystem, faults: DrillFaults) -> None:
         self._files = files

@@ -19,9 +19,7 @@ GROWTH: Final = 1.1
 
 
 class HistoryShare:
-    """The estimated share of old versions of keys in the database. The estimate is renewed after a compaction, when the
-    database has grown by a tenth, and every ten minutes.
-    """
+    """The estimate, which is renewed after a compaction, after a growth by a tenth, and every ten minutes."""
 
     def __init__(self, node: Node, machine: StateMachine) -> None:
         self._node = node
@@ -32,9 +30,7 @@ class HistoryShare:
         self._share = 0.0
 
     async def look(self) -> float:
-        """Return the share of old versions in the total size of all values; the last estimate if the state machine is
-        busy.
-        """
+        """Return the share of old versions in the size of all values; the last estimate if the state machine is busy."""
         now, compact_revision, size = time.monotonic(), self._machine.compact_revision, self._machine.bytes_in_use
         is_old = now - self._estimated_at > KEPT_S
         if is_old or compact_revision != self._compact_revision or size > GROWTH * self._bytes:

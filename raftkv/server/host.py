@@ -1,7 +1,6 @@
 """The host of this node: its ID, the disk of the data directory, and the limits and usage of this process.
 
-Members on the same host compute the same ID for the host. Members with data on the same disk compute the same ID for
-the disk. `raftkv.diagnosis.doctor` compares the IDs of hosts and disks to find members that can fail together.
+Members that share a host or a disk compute the same ID for it, so `raftkv doctor` can tell which can fail together.
 """
 
 from __future__ import annotations
@@ -16,24 +15,18 @@ from pathlib import Path
 from typing import Final
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
-"""A file with an ID of the running kernel, which is the same in all containers of a host. Some sandboxes do not allow
-reading the file with the kernel's ID.
-"""
+"""The ID of the running kernel, which is the same in all containers of a host. Some sandboxes hide it."""
 MOUNTS: Final = Path("/proc/self/mountinfo")
 SHARED_FILE_SYSTEMS: Final = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "fuse.glusterfs", "lustre", "gpfs", "ocfs2", "gfs2"}
 )
-"""Types of shared file systems, which several hosts can mount. The source of the mount, such as `server:/path`,
-identifies the disk of a shared file system.
-"""
+"""File systems that several hosts can mount. The source of the mount, such as `server:/path`, identifies the disk."""
 _ESCAPED: Final = re.compile(r"\\(\d{3})")
 
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """The file system of a data directory. `id` is empty if this file system cannot be distinguished from file systems
-    of other hosts.
-    """
+    """The file system of a data directory. `id` is empty if it cannot be told from those of other hosts."""
 
     id: str = ""
     file_system: str = ""

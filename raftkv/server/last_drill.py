@@ -35,9 +35,7 @@ class LastDrill:
 
 
 def _read(machine: StateMachine) -> bytes:
-    """Read the result of the last drill on the apply thread. Reads by the node itself are not counted in the metrics,
-    because no client has sent them.
-    """
+    """Read the result on the apply thread. No client has sent this read, so the metrics do not count it."""
     found = machine.range(rpc_pb2.RangeRequest(key=KEY), THE_NODE).kvs
     machine.operation_counts.ranges -= 1
     return found[0].value if found else b""

@@ -1,6 +1,4 @@
-"""Connects the Raft node, the transport and the data directory, which all take part in membership changes.
-`raftkv.node.membership.members` has the rules for adding, removing and promoting members.
-"""
+"""Connects the node, the transport and the data directory for membership changes (`raftkv.node.membership.members`)."""
 
 from __future__ import annotations
 
@@ -35,9 +33,7 @@ def peer_urls_of(members: Iterable[rpc_pb2.Member], own: Collection[str]) -> Pee
 
 
 def members_of(node: Node, transport: Callable[[], PeerTransport]) -> Members:
-    """Create the object that adds, removes and promotes members. The transport forwards membership changes to the
-    leader.
-    """
+    """Create the object that changes the members, and forwards changes to the leader through the transport."""
 
     async def forward(leader: NodeId, change: store_pb2.MemberChange, timeout_s: float) -> MemberTable:
         return MemberTable.of(await transport().forward_change(leader, change, timeout_s))
@@ -51,10 +47,7 @@ def connected_peers(transport: PeerTransport) -> set[NodeId]:
 
 
 def dial_overrides(config: ServerConfig) -> dict[str, str]:
-    """Return a dictionary with the addresses from `--peer-dial`. The keys are the members' names, and the members' peer
-    addresses from `--initial-cluster`. A member has no name before its first start, so it can only be found by its peer
-    address.
-    """
+    """Return the addresses of `--peer-dial` by name, and by peer address for members that have no name yet."""
     by_address = {
         address_of(url): dial for name, dial in config.peer_dial.items() for url in config.initial_cluster.get(name, ())
     }

@@ -1,9 +1,8 @@
-"""Creates all parts of a node, and starts them in the order of this diagram.
+"""Creates all parts of a node, and starts them in this order:
 
     data dir ─► log ─► state machine ─► Raft core ─► node ─► port for peers ─► port for clients
 
-A node that stops first transfers leadership, so that another node leads before the ports close. When another node
-leads, the stopping node closes its parts in the reverse order of their start.
+A stopping node first transfers leadership, and then closes its parts in reverse order.
 """
 
 from __future__ import annotations
@@ -82,17 +81,13 @@ BATCH_BYTES_MAX = 8 * 1024 * 1024
 DISK_WAIT_S = 3.0
 """Time for which a stopping node waits for a hanging disk, first for the log and then for the state machine."""
 STOP_S = 1.5
-"""Maximum time for a stopping node to transfer leadership and to complete the calls in progress. Calls that are still
-in progress when the node stops get an error.
-"""
+"""Maximum time for a stopping node to transfer leadership and to complete its calls. The remaining ones fail."""
 DRAIN_MIN_S = 0.05
 """Minimum time for which a stopping node still answers calls that have just arrived."""
 ANSWER_S = 0.5
 """Time for a stopping node to send its last responses."""
 FLIGHT_RECORD_CLOSE_S = 0.5
-"""Time limit for writing the last lines of the flight record. The limit is short, because a hanging disk might be the
-reason why the node stops.
-"""
+"""Time to write the last lines of the flight record. It is short, because the node might stop for a hanging disk."""
 
 
 class Server:
@@ -119,10 +114,7 @@ class Server:
         """Closes all open parts of the node, in the reverse order of their opening."""
 
     async def start(self) -> None:
-        """Open the data directory, the log and the state machine, and then the ports for peers and clients. After this
-        call, both ports accept connections, but the cluster might not have a leader yet.
-
-        If the start fails, the parts that were opened are closed again.
+        """Open the data and the ports. The cluster might have no leader yet. After a failure, nothing stays open.
 
         Raises:
             ListenError: the node cannot listen on one of its ports.
@@ -297,9 +289,8 @@ class Server:
         )
 
     def _has_settings(self) -> bool:
-        """Return whether the cluster can set up a tie-breaker now. If the flag `--voters` is given, the cluster must
-        store its number of voters before it sets up a tie-breaker. A tie-breaker that was set up earlier would fix the
-        current number of voters, and the flag `--voters` would be ignored.
+        """Return whether the cluster can set up a tie-breaker. `--voters` must be stored first, because a tie-breaker
+        would fix the current number of voters instead.
         """
         is_settled = self._config.voters is None or self._machine.records.settings.HasField("voters")
         return is_settled and self._machine.records.cluster_version >= SELF_REPAIR
@@ -320,11 +311,7 @@ class Server:
         return HealthMonitor(watchdogs, clock=time.monotonic, log_write_since=log_write_since, space=space)
 
     async def _wait_for_former_members(self, until: float) -> None:
-        """Give members of an earlier cluster time to call, before this node serves clients as a cluster of one.
-
-        Raises:
-            DataLostError: members of an earlier cluster have called.
-        """
+        """Give members of an earlier cluster time to call, which stops this node before it serves as a cluster of one."""
         if (wait_s := until - asyncio.get_running_loop().time()) > 0:
             await asyncio.wait([self.node.stopped], timeout=wait_s)
             if self.node.stopped.done():
@@ -337,9 +324,7 @@ class Server:
             self._is_disk_hung = True
 
     def _close_data_dir(self, data_dir: DataDir) -> None:
-        """Release the lock of the data directory, unless a thread might still write there. If a thread might still
-        write into the data directory, the lock is released when the process ends.
-        """
+        """Unlock the data directory. If a hanging thread might still write there, the end of the process does so."""
         if not self._is_disk_hung:
             data_dir.close()
 
@@ -354,9 +339,7 @@ class Server:
         return (await self._members.lead(change, timeout_s=timeout_s)).message()
 
     def _open_state(self, data_dir: DataDir, bootstrap: Bootstrap | None) -> Raft:
-        """Open the state machine and the log, and create the Raft core from their contents. If the state machine or the
-        log cannot be opened, both are closed.
-        """
+        """Open the state machine and the log, or neither, and create the Raft core from them."""
         with ExitStack() as opened:
             self._machine = StateMachine.open(data_dir.state_path, create=bootstrap)
             opened.callback(self._machine.close, commit=False)
@@ -388,9 +371,7 @@ class Server:
         await asyncio.shield(self.node.stopped)
 
     async def stop(self) -> None:
-        """Transfer leadership, complete the calls in progress, and close all parts of the node, within about STOP_S. A
-        second call of `stop` has no effect.
-        """
+        """Transfer leadership, complete the running calls, and close everything, within about STOP_S. Idempotent."""
         if self._is_stopping:
             return
         self._is_stopping = True
@@ -418,9 +399,7 @@ class Server:
         await self._opened.aclose()
 
     async def _close_ports(self, grace_s: float) -> None:
-        """Refuse new connections, and wait until all clients have disconnected. After `grace_s` seconds, close the
-        connections of the remaining clients.
-        """
+        """Refuse new connections, and close those that are still open after `grace_s`."""
         await asyncio.gather(*(listener.close(grace_s) for listener in self._listeners))
 
     def _in_background(self, work: Coroutine[Any, Any, None], name: str) -> None:
@@ -434,9 +413,7 @@ class Server:
             self.node.inbox.post(Failed(error))
 
     def _shared_with_peers(self) -> tuple[str, ...]:
-        """Return the gRPC methods that peers may call, for example to report on all members. These methods also serve
-        the command `raftkv serve --join URL`, because its URL might lead to a peer port.
-        """
+        """Return the methods that peers may call: for reports on all members, and for a `--join` at a peer port."""
         drills = () if self._drill is None else (paths.BREAK, paths.HEAL)
         return (paths.NODE_REPORT, paths.FLIGHT_RECORD, *MEMBER_CHANGES, *drills)
 
@@ -444,9 +421,7 @@ class Server:
         return await self._services.dispatch.ask(path, request, timeout_s=timeout_s)
 
     def _make_listeners(self, parts: Parts, tls: Tls | None) -> list[Listener]:
-        """Create the listeners for the client ports. The port for clients serves gRPC and plain HTTP, unless there is
-        another port for plain HTTP, as in etcd.
-        """
+        """Create the listeners for clients. As in etcd, gRPC and plain HTTP share a port unless HTTP has its own."""
         config = self._config
         request_bytes_max = self._services.message_bytes_max
         sources = Sources(

@@ -1,6 +1,4 @@
-"""The interface through which HTTP modules such as `gateway`, `metrics` and `page` read the state of a server. The HTTP
-modules import the server, and the server does not import them.
-"""
+"""The interface through which `gateway`, `metrics` and `page` read a server, which does not import them."""
 
 from __future__ import annotations
 
@@ -48,9 +46,7 @@ class Sources:
 
     @property
     def cluster_version(self) -> str | None:
-        """The version of etcd's API that the cluster provides, such as `3.4`. The value is None as long as this node
-        does not know the cluster's version.
-        """
+        """The cluster's version of etcd's API, such as `3.4`; None until this node knows it."""
         return etcd_cluster_version(self.machine.records.cluster_version) if self.node.raft.commit_index else None
 
     @property

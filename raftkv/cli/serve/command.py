@@ -45,9 +45,7 @@ Examples:
 
 
 class Number(click.ParamType):  # type: ignore[type-arg]  # Not generic in older clicks.
-    """Type of flags with a whole number, which can be hexadecimal as in Go (`0x200000000`). Flags for sizes and times
-    also accept a unit (`8GB`, `5m`).
-    """
+    """A whole number, which can be hexadecimal as in Go (`0x200000000`). Sizes and times can have a unit (`8GB`)."""
 
     name = "integer"
 
@@ -70,15 +68,11 @@ QUANTITIES: dict[str, tuple[str, Callable[[str], float]]] = {
     "MS": (" of milliseconds, nor a time such as 300ms", lambda text: round(parse_time(text) * 1000, 6)),
     "SECONDS": (" of seconds, nor a time such as 5m", parse_time),
 }
-"""Maps the metavar of a flag, such as `BYTES`, to a pair: the last words of the error message for an invalid value, and
-the function that parses a value with a unit, such as `5m`.
-"""
+"""By metavar: the end of the error message for an invalid value, and the parser of a value with a unit."""
 
 
 class Retention(click.ParamType):  # type: ignore[type-arg]
-    """Type of the flag --auto-compaction-retention: how much history is kept. The flag --auto-compaction-mode decides
-    whether the value is a time or a number of revisions.
-    """
+    """A time or a number of revisions, depending on --auto-compaction-mode."""
 
     name = "retention"
 
@@ -133,9 +127,7 @@ SECTION_OPTIONS = [option for options in SECTIONS.values() for option in options
 
 
 class EtcdOption(click.Option):
-    """A flag of etcd that raftkv does not implement. `raftkv.cli.serve.etcd_flags` defines whether the flag is rejected, or
-    accepted without effect.
-    """
+    """A flag of etcd that raftkv rejects or ignores (`etcd_flags`)."""
 
     def __init__(self, row: EtcdFlag) -> None:
         super().__init__([f"--{row.name}"], hidden=True, expose_value=False, help=row.reason)
@@ -160,9 +152,7 @@ class ParsedFlag:
 
 
 class ServeCommand(click.Command):
-    """Reads flags from the command line, environment variables and a file, as etcd does. In the text of --help, the
-    flags for TLS are in separate sections.
-    """
+    """Reads flags from the command line, the environment and a file, as etcd does, and divides --help into sections."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         return [*super().get_params(ctx), *ETCD_OPTIONS]

@@ -1,9 +1,7 @@
-"""Table of the flags of etcd 3.4 to 3.6 that raftkv does not implement.
+"""Table of the flags of etcd 3.4 to 3.6 that raftkv does not implement, for the node, --help, the manual and tests.
 
-A node accepts most flags that raftkv does not implement, and logs why they have no effect. If a flag is marked as
-refused, a node does not start with it, because the node would behave differently than requested. If a flag requests
-what raftkv does anyway, such as `--pre-vote=true`, nothing is logged. `raftkv serve --help`, the manual and the tests
-use the table in this module.
+A node accepts most of them, and logs why they have no effect, unless they request what raftkv does anyway, such as
+`--pre-vote=true`. It refuses those without which it would behave differently than requested.
 
 Source: the help texts of etcd 3.4 to 3.6, and etcd's files server/embed/config.go and server/etcdmain/config.go.
 """
@@ -274,9 +272,7 @@ GATES = {
 
 
 def names_by_reason(*, refused: bool) -> dict[str, list[str]]:
-    """Group the names of flags by the reason why raftkv does not implement them. A flag name that begins with
-    `experimental-` is left out if the same flag also exists without this prefix.
-    """
+    """Group the names of flags by reason. A name with `experimental-` is left out if it also exists without."""
     found: dict[str, list[str]] = {}
     for flag in FLAGS:
         later = flag.name.removeprefix("experimental-")
@@ -309,9 +305,7 @@ def judge(given: Iterable[Given]) -> list[str]:
 
 
 def _judged(one: Given) -> Iterator[tuple[str, EtcdFlag, str]]:
-    """Yield the name and the value of a flag. The flag `--feature-gates` contains a list of feature gates. For this
-    flag, yield the name and the value of each feature gate instead.
-    """
+    """Yield the name, the row and the value of a flag, or of each gate in `--feature-gates`."""
     flag = FLAG_BY_NAME[one.name.removeprefix("--")]
     if flag.name != "feature-gates":
         yield one.name, flag, one.value
@@ -334,11 +328,7 @@ def _is_met(flag: EtcdFlag, value: str, called: str) -> bool:
 
 
 def is_on(text: str, called: str) -> bool:
-    """Convert the value of a boolean flag to a boolean.
-
-    Raises:
-        ConfigError: the text is neither true nor false.
-    """
+    """Parse the value of a boolean flag. Raises ConfigError if it is neither true nor false."""
     word = text.lower()
     if word not in TRUE | FALSE:
         raise ConfigError(f"{called}: {text!r} is neither true nor false")

@@ -5,9 +5,8 @@
     $ETCD_NAME           │
     etcd.conf.yml, alone ┘
 
-The command line takes precedence over RAFTKV_ variables, which take precedence over ETCD_ variables. As in etcd, a node
-with a configuration file ignores all other flags and environment variables. The log lists the flags and variables that
-are ignored because of a configuration file.
+The first three take precedence in this order. As in etcd, a node with a configuration file ignores them, and logs what
+it has ignored.
 """
 
 from __future__ import annotations
@@ -34,15 +33,12 @@ _OTHERS = re.compile(
     r"(RAFTKV|ETCD)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)"
     r"|ETCD_(LOCK|WATCH)_\w+|RAFTKV_LOCAL_DIR"
 )
-"""Environment variables that begin with RAFTKV_ or ETCD_, but do not set a flag. Kubernetes sets variables such as
-ETCD_SERVICE_HOST for services named etcd or raftkv. `raftkv lock` and `raftkv watch` set variables such as
-ETCD_LOCK_KEY for the commands that they run. `raftkv cluster` reads RAFTKV_LOCAL_DIR.
+"""Variables with these prefixes that set no flag: those of Kubernetes for a service named etcd or raftkv, those that
+`raftkv lock` and `raftkv watch` set for their commands, and that of `raftkv cluster`.
 """
 
 SECTIONS = {"client-transport-security": "client-", "peer-transport-security": "peer-"}
-"""Maps each section of etcd's configuration file to a prefix. The prefix and a key of the section together form the
-name of a flag.
-"""
+"""The sections of etcd's configuration file, each with the prefix that turns its keys into names of flags."""
 _IN_SECTIONS = {
     "client-cert-file": "cert-file",
     "client-key-file": "key-file",
@@ -57,17 +53,13 @@ _IN_SECTIONS = {
     "peer-allowed-hostname": "peer-cert-allowed-hostname",
     "peer-allowed-hostnames": "peer-cert-allowed-hostname",
 }
-"""Flags whose names do not follow from the section and the key in etcd's configuration file. For example, `cert-file`
-in the section `client-transport-security` sets the flag --cert-file, not --client-cert-file.
-"""
+"""Flags whose names are not the prefix of their section followed by their key."""
 NUMERIC_TYPES = ("integer", "duration", "retention")
 """Names of the flag types that accept numbers."""
 WHOLE_DIGITS_MAX = 30
 _AROUND_VALUES = re.compile(r"^([ \t]*(?:- *)?[\w-]+:)[ \t]+|[ \t]+$", re.MULTILINE)
 _MARK = "\N{ZERO WIDTH NO-BREAK SPACE}"
-"""A byte-order mark. If an environment file begins with a byte-order mark, the mark can become part of the name of the
-first variable.
-"""
+"""The byte-order mark of an environment file can become part of the name of its first variable."""
 _QUOTED = re.compile(r"""^(["'])(.*)\1$""", re.DOTALL)
 """Matches a value in quotes. Tools that read environment files can leave the quotes in the value of a variable."""
 
@@ -88,12 +80,9 @@ class Words:
 
 
 def gather(arguments: Sequence[str], options: Mapping[str, click.Option], environment: Mapping[str, str]) -> Words:
-    """Collect the flags from the command line, environment variables and the configuration file.
+    """Collect the flags from the command line, the environment and the configuration file.
 
-    Args:
-        arguments: arguments of the command line.
-        options: all known flags by name, with dashes. A flag with several names has an entry for each name.
-        environment: environment variables of the process.
+    `options` has an entry for each name of each known flag, with its dashes.
 
     Raises:
         ConfigError: the configuration file cannot be read, or does not contain flags.
@@ -116,9 +105,7 @@ def gather(arguments: Sequence[str], options: Mapping[str, click.Option], enviro
 
 
 def from_command_line(arguments: Sequence[str], options: Mapping[str, click.Option]) -> tuple[list[Given], list[str]]:
-    """Parse flags like Go's `flag` package: a flag begins with one dash or two, and its value follows after `=` or in
-    the next argument. Boolean flags need no value.
-    """
+    """Parse flags like Go's `flag` package: one dash or two, and a value after `=` or in the next argument."""
     given: list[Given] = []
     others: list[str] = []
     words = iter(arguments)
@@ -147,9 +134,7 @@ def is_switch(option: click.Option) -> bool:
 def from_environment(
     environment: Mapping[str, str], options: Mapping[str, click.Option]
 ) -> tuple[list[Given], list[str]]:
-    """Read flags from environment variables. A variable with the prefix RAFTKV_ takes precedence over the same variable
-    with the prefix ETCD_. Also returns a log line for each unknown variable.
-    """
+    """Return the flags in environment variables, and a log line for each unknown variable."""
     names = {
         name.removeprefix("--").replace("-", "_").upper(): name
         for name, option in options.items()
@@ -180,8 +165,7 @@ def _nearest(word: str, prefix: str, names: Mapping[str, Any] | Sequence[str]) -
 
 
 def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Given], list[str]]:
-    """Read flags from a YAML file, which has the format of etcd's configuration file. Also returns a log line for each
-    unknown key.
+    """Return the flags in a YAML file of etcd's format, and a log line for each unknown key.
 
     Raises:
         ConfigError: the file is invalid; the message names the line.
@@ -211,9 +195,7 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
 
 
 def _without_exponent(text: str) -> str:
-    """If the text is a whole number with an exponent, return the number without an exponent. Return any other text
-    unchanged. Helm writes large numbers as `8.589934592e+09`.
-    """
+    """Write out a whole number that has an exponent, and keep any other text. Helm writes `8.589934592e+09`."""
     try:
         number = Decimal(text)
     except InvalidOperation:
@@ -223,9 +205,7 @@ def _without_exponent(text: str) -> str:
 
 
 def _entries(file: Given) -> Iterator[tuple[str, list[str], int]]:
-    """Read all entries of the configuration file, including the entries in its sections. For each entry, yield the name
-    of the flag, the values and the line number.
-    """
+    """Yield the flag, the values and the line number of each entry in the file, also within sections."""
     import yaml  # Most nodes have no configuration file, and do not need this import.
 
     called = file.where or file.name
@@ -256,9 +236,7 @@ def _entries(file: Given) -> Iterator[tuple[str, list[str], int]]:
 
 
 def _without_tabs(text: str) -> str:
-    """Replace tabs and non-breaking spaces by normal spaces, because the YAML parser rejects them in indentations and
-    around values.
-    """
+    """Replace tabs and non-breaking spaces, which the YAML parser rejects in indentations and around values."""
     text = _AROUND_VALUES.sub(lambda found: f"{found[1]} " if found[1] else "", text.replace("\N{NO-BREAK SPACE}", " "))
     indents = [len(found) for found in re.findall(r"^( +)\S", text, re.MULTILINE)]
     return re.sub(
@@ -288,11 +266,7 @@ def _is_nothing(node: Any) -> bool:
 
 
 def words_for(options: Mapping[str, click.Option], given: Sequence[Given]) -> list[str]:
-    """Convert flags to command-line arguments for click.
-
-    Raises:
-        ConfigError: the value of a boolean flag is neither true nor false.
-    """
+    """Convert flags to arguments for click. Raises ConfigError if a boolean flag is neither true nor false."""
     words = []
     for one in given:
         option = options[one.name]

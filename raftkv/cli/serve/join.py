@@ -1,13 +1,10 @@
-"""`raftkv serve --join`: adds this node to a running cluster, and makes it a voting member when it has caught up.
+"""`raftkv serve --join`: adds this node to a running cluster, and makes it a voter when it has caught up.
 
     read the members ─► add this node as a learner ─► start it ─► it catches up ─► promote it
 
-If the cluster keeps a fixed number of voters (`raftkv cluster-size`), the leader promotes the new node when a voter is
-missing. Until the new node is promoted, it is a spare, which has the data but does not vote.
-
-If a node was stopped while it was joining a cluster, start the node again with the same command to continue. A new node
-is first added as a learner. Learners do not count for the quorum, so a node that never starts does not affect the
-cluster.
+Learners do not count for the quorum, so a node that never starts does no harm. An interrupted join continues when the
+command is repeated. If the cluster keeps a fixed number of voters (`raftkv cluster-size`), the node is a spare until
+the leader promotes it.
 """
 
 from __future__ import annotations
@@ -46,17 +43,13 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftkv.server")
 
 JOIN_S: Final = 600.0
-"""Maximum time, in seconds, to wait until this node is added to the cluster. The number of learners is limited, so this
-node might have to wait for other nodes that are joining.
-"""
+"""Maximum wait to be added. The number of learners is limited, so other joining nodes might come first."""
 LOOK_AGAIN_S: Final = 1.0
 CALL_S: Final = 5.0
 
 
 def listen_defaults(flags: dict[str, Any]) -> dict[str, str]:
-    """Return the default listen URLs of a node that joins a cluster on other hosts. A node that joins a cluster listens
-    on all addresses of its host, because other hosts cannot connect to the loopback address, which is the usual
-    default.
+    """Return the default listen URLs for joining a cluster on other hosts: all addresses, instead of loopback.
 
     Raises:
         ConfigError: --join is malformed.
@@ -70,12 +63,10 @@ def listen_defaults(flags: dict[str, Any]) -> dict[str, str]:
 
 
 async def added(config: ServerConfig, join: str) -> ServerConfig:
-    """Add this node to the cluster whose client URLs are in `join`, and return the configuration with the cluster's
-    members.
+    """Add this node to the cluster at the client URLs `join`, and return the configuration with its members.
 
     Raises:
-        ConfigError: the URLs are malformed, or are not client URLs, the login is missing or wrong, or the
-            configuration of this node does not fit the cluster.
+        ConfigError: the URLs, the login or this node's configuration do not fit the cluster.
         RequestError: the cluster rejects this node, or no member answers in time.
     """
     loop = asyncio.get_running_loop()
@@ -115,9 +106,7 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
 
 
 async def with_members(config: ServerConfig, join: str) -> ServerConfig:
-    """Return the configuration with the current members of the cluster. A node without data has to request the list of
-    members from another node.
-    """
+    """Return the configuration with the current members, which a node without data must ask for."""
     async with client_to_join(config, join) as client:
         try:
             return replace(
@@ -129,8 +118,9 @@ async def with_members(config: ServerConfig, join: str) -> ServerConfig:
 
 
 async def vote_when_ready(config: ServerConfig, join: str, node: Node) -> None:
-    """Promote this member to a voter as soon as it has caught up. Do nothing if this member is already a voter, or if
-    the cluster itself keeps a fixed number of voters.
+    """Promote this learner as soon as it has caught up, unless the cluster keeps a fixed number of voters.
+
+    Unlike `regain_vote`, this adds a vote, so it goes through the API, which checks the login and writes the audit log.
     """
     member_id = node.raft.node_id
     if await _voters_kept(node):
@@ -166,13 +156,7 @@ async def _voters_kept(node: Node) -> int:
 
 
 def _check(config: ServerConfig, members: Sequence[Member]) -> None:
-    """Check the configuration of this node before the node is added to the cluster, so that no member remains in the
-    cluster that cannot start.
-
-    Raises:
-        ConfigError: the name is in use, or other members cannot reach this node.
-        ListenError: a port is in use.
-    """
+    """Check the name, the addresses and the ports first, so that no member is added that cannot start."""
     if any(member.name == config.name for member in members):
         raise ConfigError(f"--name: {config.name} is a member already; allowed: a name that no other member has")
     others = [host_of(url) for member in members for url in member.peer_urls]
@@ -193,9 +177,7 @@ def _check(config: ServerConfig, members: Sequence[Member]) -> None:
 
 
 def _learner_in(members: Sequence[Member]) -> str:
-    """Return a text that tells how to remove the learner that prevents this node from joining. Returns an empty text if
-    the cluster has no learner, or more than one.
-    """
+    """Return how to remove the learner that blocks this join; empty unless there is exactly one."""
     learners = [member for member in members if member.is_learner]
     if len(learners) != 1:
         return ""
@@ -205,9 +187,7 @@ def _learner_in(members: Sequence[Member]) -> str:
 
 
 def client_to_join(config: ServerConfig, join: str) -> AsyncClient:
-    """Create a client for the cluster that this node joins. The argument `join` contains the client URLs of the
-    cluster. The client uses the certificates of this node.
-    """
+    """Create a client for the client URLs in `join`, with the certificates of this node."""
     # The client library takes 4 MiB of memory, and only a node that joins needs it.
     from raftkv.client.asynchronous import AsyncClient
     from raftkv.client.transport.login import login_of
@@ -225,9 +205,7 @@ def _endpoints(join: str, *, tls: bool) -> tuple[str, ...]:
 
 
 def _tls(config: ServerConfig) -> ClientTls | None:
-    """Return the TLS files for connections to the cluster. The files come from environment variables, or else from the
-    flags for the client port, or else from the flags for the peer port.
-    """
+    """Return the TLS files from the environment, or else those of the client port, or else those of the peer port."""
     if given := tls_of(None, None, None, with_environment=True):
         return given
     own = config.tls if config.tls.trusted_ca_file else config.peer_tls
@@ -235,9 +213,7 @@ def _tls(config: ServerConfig) -> ClientTls | None:
 
 
 def _as_initial_cluster(members: Sequence[Member], config: ServerConfig) -> dict[str, tuple[str, ...]]:
-    """Return the names and peer URLs of all members, as in --initial-cluster. A member that has no name, or the same
-    name as another member, is listed under its ID.
-    """
+    """Return all members as in --initial-cluster. One without a unique name is listed under its ID."""
     found = {config.name: config.peer_urls}
     for member in members:
         if set(member.peer_urls) != set(config.peer_urls):

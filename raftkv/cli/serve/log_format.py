@@ -18,9 +18,7 @@ from raftkv.errors import ConfigError
 from raftkv.serve_flags import LOG_LEVELS
 
 LOG_STREAMS = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "systemd/journal": "stderr"}
-"""Values of --log-outputs that are not file names, and the stream to which each of them writes. `systemd/journal`
-stands for stderr, which systemd writes to its journal.
-"""
+"""The stream for each value of --log-outputs that is not a file name. systemd writes stderr to its journal."""
 
 _LEVELS: Final = {logging.WARNING: "warn", logging.CRITICAL: "fatal"}
 
@@ -55,11 +53,7 @@ class JsonFormatter(logging.Formatter):
 
 
 def set_up_logging(config: ServerConfig) -> None:
-    """Set up the log, in which each event is one line with the time, the level, the member and a text.
-
-    Raises:
-        ConfigError: a log file cannot be written.
-    """
+    """Send the log to the configured outputs. Raises ConfigError if a file cannot be written."""
     handlers = [
         _log_handler(output) for output in dict.fromkeys(LOG_STREAMS.get(one, one) for one in config.log_outputs)
     ]

@@ -37,8 +37,7 @@ ETCDS_INITIAL_CLUSTER = {"default": ("http://localhost:2380",)}
 
 
 def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfig:
-    """Create the configuration of a node from its flags, and check the values. `given` contains the names of the flags
-    that the user has set.
+    """Create and check the configuration of a node. `given` names the flags that the user has set.
 
     Raises:
         ConfigError: a value is wrong; the message names the flag and the allowed values.
@@ -106,9 +105,7 @@ def _has_data(data_dir: Path) -> bool:
 
 
 def _retention(mode: str, text: str) -> tuple[float, int]:
-    """Return how much history to keep, as `(seconds, 0)` or as `(0, revisions)`. As in etcd, a number without a unit
-    means hours, or revisions with `--auto-compaction-mode revision`.
-    """
+    """Return `(seconds, 0)` or `(0, revisions)`. As in etcd, a time without a unit is in hours."""
     text = text.strip()
     if text.isascii() and text.isdecimal() and len(text) < 19:
         return (0.0, int(text)) if mode == "revision" else (3600.0 * int(text), 0)
@@ -120,9 +117,7 @@ def _retention(mode: str, text: str) -> tuple[float, int]:
 
 
 def _fitting_times(flags: dict[str, Any], given: Collection[str]) -> dict[str, int]:
-    """If the user has set only the heartbeat interval or only the election timeout, adjust the other value so that both
-    fit together.
-    """
+    """If only one of the heartbeat interval and the election timeout is given, adjust the other to fit."""
     heartbeat_ms, election_ms = flags["heartbeat_interval"], flags["election_timeout"]
     if "election_timeout" not in given:
         election_ms = max(election_ms, min(HEARTBEATS_A_TIMEOUT * heartbeat_ms, ELECTION_TIMEOUT_MS_MAX))
@@ -132,8 +127,7 @@ def _fitting_times(flags: dict[str, Any], given: Collection[str]) -> dict[str, i
 
 
 def with_reachable_host(config: ServerConfig) -> ServerConfig:
-    """If an advertised URL has a wildcard address such as 0.0.0.0, replace it by an address of this host, and log the
-    new URL.
+    """Replace wildcards such as 0.0.0.0 in advertised URLs by an address of this host, and log the result.
 
     Raises:
         ConfigError: this host has no address that other hosts can reach.

@@ -31,9 +31,7 @@ from raftkv.version import ETCD_API_VERSION, __version__
 log = logging.getLogger("raftkv")
 
 GIL_SWITCH_S = 0.001
-"""Maximum time, in seconds, for which the apply thread holds the interpreter lock (GIL) while the event loop waits for
-it. Requests take longer with Python's default switch interval of 5 ms.
-"""
+"""How long the apply thread may hold the GIL while the event loop waits. Python's 5 ms would delay requests."""
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
@@ -63,9 +61,9 @@ async def run(
 
     Args:
         config: settings of the node.
-        join: client URLs or peer URLs of the cluster to join; empty: the node does not join a cluster.
-        accompany: function that runs at the same time as the node; when this function returns, the node stops.
-        waits_for: function that is called with the reason if the node waits for the other members before it starts.
+        join: client URLs or peer URLs of a cluster to join, if any.
+        accompany: runs beside the node, which stops when it returns.
+        waits_for: called with the reason if the node waits for other members before it starts.
     """
     log.info("raftkv %s (etcd API %s)", __version__, ETCD_API_VERSION)
     systemd = Systemd.from_environment(os.environ, pid=os.getpid())
@@ -102,9 +100,7 @@ async def _run_until(
     systemd: Systemd,
     accompany: Callable[[Server], Coroutine[Any, Any, None]] | None,
 ) -> None:
-    """Run a node until the event `signalled` is set or the function `accompany` has returned. If an error stops the
-    node earlier, raise this error.
-    """
+    """Run a node until `signalled` is set or `accompany` has returned. Raises the error that stops it earlier."""
     with systemd.starting():
         server = Server(config, answers=answers_of)
         await server.start()

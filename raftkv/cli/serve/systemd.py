@@ -1,12 +1,10 @@
-"""Notifies systemd about the state of a node that runs as a service with `Type=notify`. The notifications are datagrams
-to a Unix socket, and need no library.
+"""Notifies systemd of the state of a node with `Type=notify`, by datagrams to a Unix socket.
 
-- `EXTEND_TIMEOUT_USEC` requests more time until the node is ready. While the node reads its data, the event loop is
-  blocked, so a separate thread requests more time from systemd. While the node waits for a quorum, the event loop
-  requests more time.
+- `EXTEND_TIMEOUT_USEC` requests more time until the node is ready. A thread sends it while reading the data blocks the
+  event loop, and the loop does while the node waits for a quorum.
 - `READY=1` reports that the cluster answers through this member.
-- `STATUS=` contains the role and the term of the node, for `systemctl status`.
-- `WATCHDOG=1` is sent by the event loop as long as the event loop is not blocked.
+- `STATUS=` contains the role and the term, for `systemctl status`.
+- `WATCHDOG=1` shows that the event loop is not blocked.
 - `STOPPING=1` reports that the node transfers its leadership and stops.
 
 Source: sd_notify(3), systemd.service(5).
@@ -33,13 +31,9 @@ BEATS = 3
 """Number of watchdog messages that a node sends within the watchdog timeout of systemd."""
 EXTEND_EVERY_S = 5.0
 EXTEND_S = 30.0
-"""While a node starts, it asks systemd repeatedly for more time. Each request extends the start timeout of the node by
-this number of seconds.
-"""
+"""Time by which each request extends the start timeout."""
 READ_DATA_S_MAX = 3600.0
-"""While a starting node reads its data from disk, it requests more time from systemd. After this number of seconds, the
-node stops these requests, because the disk might hang.
-"""
+"""A node that reads its data for longer requests no more time, because the disk might hang."""
 _EXTEND = f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1e6:.0f}"
 ANSWER_S = 5.0
 """Timeout, in seconds, of one linearizable read, which checks whether the cluster answers."""
@@ -93,9 +87,7 @@ class Systemd:
                 thread.join()
 
     async def accompany(self, node: Node) -> None:
-        """Report the node's status to systemd until the node stops, and report when the cluster answers through this
-        node. Until the cluster answers, request more start time from systemd.
-        """
+        """Report the status until the node stops. Request more time until the cluster answers, then report `READY=1`."""
         if not self._address:
             await asyncio.wait([node.stopped])
             return

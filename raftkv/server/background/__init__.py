@@ -1,3 +1,1 @@
-"""Background tasks of a running node, which publish the node's addresses, compact the history, return freed memory to
-the operating system, raise alarms, and compare the data of the members.
-"""
+"""Background tasks of a running node, such as compaction and alarms. `tasks.py` lists them all."""

@@ -58,11 +58,7 @@ class Plan(Protocol):
     def due(self, now_s: float, revision: int, compacted: int, *, leads: bool) -> int:
         """Return the revision up to which the leader should compact now; 0 if no compaction is due.
 
-        Args:
-            now_s: time on a monotonic clock.
-            revision: the current revision.
-            compacted: the last compacted revision.
-            leads: whether this node is the leader.
+        `now_s` is monotonic, `revision` is the current revision, and `compacted` the last compacted one.
         """
         ...
 
@@ -80,8 +76,7 @@ class Periodic:
         self._interval_s = min(retention_s, HOUR_S)
         self.look_s = self._interval_s / LOOKS
         self._seen: deque[tuple[float, int]] = deque()
-        """Past revisions of the store, each with the time at which it was recorded. The list contains the revisions
-        that were recorded within the retention time, and up to two older ones.
+        """Past revisions with the times at which they were seen: those within the retention, and up to two older ones.
         """
         self._next_s = -inf
 
@@ -171,11 +166,9 @@ def compaction_plans(config: ServerConfig, *, in_use: Callable[[], int]) -> list
 
 
 class AutoCompaction:
-    """Compacts the store's history while this node is the leader. Every node keeps its compaction plan up to date,
-    because it might become the leader.
+    """Compacts while this node is the leader. Followers keep their plans up to date, because they might take over.
 
-    `revisions` returns the current revision of this node's store, and the revision that was compacted last. `clock`
-    returns the time in seconds.
+    `revisions` returns the current and the last compacted revision, and `clock` the time in seconds.
     """
 
     def __init__(

@@ -6,14 +6,12 @@
                      ▼
              members that differ from the majority get the alarm.
 
-While the CORRUPT alarm is active, the cluster refuses all writes, as in etcd, but still answers reads. If more than
-half of all members have the same hash, this hash counts as correct. If no hash has a majority, the alarm CORRUPT is
-raised for every member that was compared. The CORRUPT alarm names the member with wrong data. An operator can replace
-the member that the CORRUPT alarm names, or disarm the alarm.
+A hash counts as correct if more than half of all members have it. Without such a hash, every compared member gets the
+alarm. As in etcd, the cluster then refuses writes but answers reads, until the member is replaced or the alarm
+disarmed.
 
-The hashes of two members can be compared only if they belong to the same revision and the same compact revision. The
-check leaves out a member until the next round in three cases: the member does not respond, the member does not apply
-the compared revision in time, or the member's compact revision is higher than the leader's.
+A member is left out of a round if it does not respond, does not apply the revision in time, or has compacted further
+than the leader.
 """
 
 from __future__ import annotations
@@ -50,9 +48,7 @@ class Hash:
 
     number: int
     at: tuple[int, int]
-    """The revision of the data, and the revision up to which its history was compacted. Two hashes can be compared only
-    if their revisions and their compact revisions are the same.
-    """
+    """The revision and the compact revision. Two hashes can be compared only if both are the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,9 +122,7 @@ class CorruptionCheck:
         return found
 
     async def _find(self, member: NodeId, revision: int) -> Finding | None:
-        """Return the hash of a member's data, or `Damaged` if the member has found damage; None if the member cannot be
-        compared now.
-        """
+        """Return a member's hash, `Damaged` if it has found damage, or None if it cannot be compared now."""
         loop = asyncio.get_running_loop()
         give_up_at = loop.time() + CATCH_UP_S
         while True:

@@ -1,16 +1,12 @@
 """Returns freed memory to the operating system, and keeps garbage collections short.
 
-By default, the C library keeps the memory that large responses have used, even after Python has freed it. This module
-makes the C library return blocks of 1 MiB and more to the operating system as soon as they are freed. The C library
-keeps smaller free blocks for the next request, because getting a new block from the operating system takes longer than
-copying a value of 100 KB. If these smaller free blocks take much memory in total, they are returned to the operating
-system within seconds. C libraries other than glibc keep their default behaviour.
+By default, glibc keeps the memory of large responses after Python has freed it. Here it returns blocks of 1 MiB and
+more at once. Smaller ones are kept for the next request, because getting a new block takes longer than copying a value
+of 100 KB, and are returned within seconds if they add up. Other C libraries keep their default behaviour.
 
-Python's full garbage collection blocks the node while it visits every object, which takes 80 ms with 100,000 client
-sessions. After a long garbage collection, later collections skip all objects that exist at that time
-(`LongCollections`). An object that the garbage collection skips is still deleted as soon as nothing refers to the
-object. Objects that refer to each other in a cycle are never deleted if the garbage collection skips them. A node
-therefore excludes objects from the garbage collection only a few times.
+A full garbage collection blocks the node while it visits every object: 80 ms with 100,000 client sessions. After a long
+one, later collections skip all objects that exist at that time (`LongCollections`). These are still deleted with their
+last reference, but never if they form a cycle, so a node does this only a few times.
 """
 
 from __future__ import annotations
@@ -40,9 +36,7 @@ class _Usage(ctypes.Structure):
 
 
 def give_large_blocks_back() -> None:
-    """Make glibc return large blocks of memory to the operating system as soon as they are freed. By default, glibc
-    keeps freed blocks of up to 32 MiB after it has seen some blocks of this size.
-    """
+    """Make glibc return large blocks as soon as they are freed. By default, it learns to keep up to 32 MiB each."""
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)
     if set_option is not None:
         set_option(M_MMAP_THRESHOLD, LARGE_BYTES)

@@ -15,9 +15,7 @@ from raftkv.state.auth import THE_NODE
 log = logging.getLogger("raftkv.server")
 
 PUBLISH_TIMEOUT_S = 5.0
-"""Time limit for writing this member's name and client URLs to the member table. If writing to the member table fails,
-the node tries again.
-"""
+"""Time limit of one attempt."""
 PUBLISH_RETRY_S = 0.5
 WAITING_LOG_S = 5.0
 
@@ -31,12 +29,8 @@ async def publish(
 ) -> None:
     """Write this member's name and client URLs to the member table if they have changed.
 
-    Args:
-        node: this node.
-        name: name of this member.
-        client_urls: returns the client URLs of this member, given its entry in the latest member table.
-        unreachable: returns the peers that this node cannot reach, with the reasons. While there is no leader, this
-            node logs a warning with the names of the unreachable peers.
+    `client_urls` returns these URLs, given this member's entry in the latest table. `unreachable` returns the peers that
+    cannot be reached, with the reasons, for a warning while there is no leader.
     """
     while True:
         await _wait_for_leader(node, unreachable)

@@ -1,14 +1,11 @@
-"""Raises the alarm NOSPACE when this node's database exceeds its quota, and clears the alarm when the database is well
-below the quota again.
+"""Raises the alarm NOSPACE when this node's database exceeds its quota, and clears it well below the quota.
 
-A node whose database exceeds the quota refuses new data from its own clients at once (`calls/limits.py`). The
-NOSPACE alarm makes all other nodes refuse new data, too, because every node stores every write. In etcd, the alarm
-stays active until an operator disarms it. In raftkv, the alarm ends by itself after deletes and a compaction have freed
-enough space. An operator can also disarm the NOSPACE alarm, but the alarm returns if the database still exceeds the
-quota.
+Such a node refuses new data from its own clients at once (`calls/limits.py`). The alarm makes all others refuse it,
+too, because every node stores every write. In etcd, only an operator ends the alarm. Here it ends when deletes and a
+compaction have freed enough space. If it is disarmed earlier, it returns.
 
-Each member clears only its own alarm. The leader clears the alarms of members that were removed, and the NOSPACE alarms
-of members that have been gone for long. A member that returns raises its alarm again if necessary.
+Each member clears only its own alarm. The leader clears those of removed members, and the NOSPACE alarms of members
+that have been gone for long. A member that returns raises its alarm again if necessary.
 """
 
 from __future__ import annotations
@@ -33,14 +30,10 @@ from raftkv.state.machine import Alarms
 log = logging.getLogger("raftkv.server")
 
 LOOK_S = 0.5
-"""Interval between two checks of the database's size. The size of the database changes only with a commit, about once a
-second.
-"""
+"""Interval between two checks. The size changes only with a commit, about once a second."""
 CHANGE_S = 5.0
 CLEAR_AT = 0.9
-"""Fraction of the quota at which the alarm is cleared. If the alarm ended as soon as the database is below the quota,
-the next put could raise it again.
-"""
+"""Fraction of the quota at which the alarm is cleared. Just below the quota, the next put could raise it again."""
 
 ACTIVATE, DEACTIVATE = rpc_pb2.AlarmRequest.ACTIVATE, rpc_pb2.AlarmRequest.DEACTIVATE
 

@@ -1,8 +1,4 @@
-"""Opens or creates the tie-breaker record, which is stored outside the cluster and lets half of the voters elect a
-leader.
-
-`raftkv.node.tie_breaker` explains the tie-breaker record, reads it regularly, and uses it in elections.
-"""
+"""Opens or creates the tie-breaker record, which `raftkv.node.tie_breaker` explains and uses in elections."""
 
 from __future__ import annotations
 
@@ -27,27 +23,22 @@ log = logging.getLogger("raftkv.server")
 
 LOOK_S: Final = 0.2
 RETRY_S: Final = 2.0
-"""Delay between two attempts to create the tie-breaker record. Attempts to create a tie-breaker record are rare,
-because each one might leave an unused record behind.
-"""
+"""Delay between two attempts to create the record. It is long, because each might leave an unused record behind."""
 SET_S: Final = 10.0
 ANSWER_SHARE: Final = 0.7
-"""A member tries to read a new tie-breaker record for at most this fraction of the caller's timeout. The rest of the
-timeout is reserved for sending an error message to the caller.
-"""
+"""Share of the caller's timeout for reading a new record. The rest is reserved for sending an error."""
 
 Check = Callable[[store_pb2.TieBreaker, float], Awaitable[str]]
-"""Asks the other voters whether they can read a new tie-breaker record, within a timeout in seconds. Returns the reason
-if a voter cannot read the new record; otherwise an empty string.
-"""
+"""Asks the other voters to read a new record, within a timeout in seconds. Returns why one cannot, or an empty text."""
 
 
 class TieBreakerKeeper:
-    """Args:
-    table: returns the member table, which names the record.
-    is_ready: whether the cluster version and the number of voters are decided, so that a record can be set up.
-    wanted: address in `--tie-breaker`. If the cluster never had a tie-breaker record, the first record is created at
-        this address.
+    """Opens the cluster's tie-breaker record, and replaces it.
+
+    Args:
+        table: returns the member table, which names the record.
+        is_ready: whether the cluster version and the number of voters are decided, so that a record can be set up.
+        wanted: address in `--tie-breaker`, for the first record of a cluster that never had one.
     """
 
     def __init__(
@@ -68,14 +59,10 @@ class TieBreakerKeeper:
         self._record: Record | None = None
         self._closing: set[asyncio.Task[None]] = set()
         self.refusal = ""
-        """Why this node's last attempt to create the record in `--tie-breaker` failed; empty if it succeeded, or if
-        there was no attempt.
-        """
+        """Why the last attempt to create the record in `--tie-breaker` failed; empty if none has."""
 
     def port(self) -> TieBreakerPort | None:
-        """Return the tie-breaker record that the member table names; None if it names no record, or if the record
-        cannot be opened.
-        """
+        """Return the record that the member table names; None if there is none, or if it cannot be opened."""
         named = self._table().tie_breaker
         if named is not self._named and named != self._named:
             self._close_record()
@@ -88,9 +75,7 @@ class TieBreakerKeeper:
         return self._record
 
     async def run(self, node: Node, members: Members) -> None:
-        """If the cluster never had a tie-breaker record, create the record that `--tie-breaker` names as soon as this
-        node is the leader.
-        """
+        """As the leader, create the record in `--tie-breaker` if the cluster never had one."""
         while self._wanted and self._table().tie_breaker is None and not node.stopped.done():
             if node.raft.role is RoleName.LEADER and self._is_ready():
                 await self._set_wanted(node, members)

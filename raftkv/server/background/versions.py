@@ -1,9 +1,7 @@
-"""The leader raises the cluster version when every member supports a higher version.
+"""The leader raises the cluster version when every member supports a higher one.
 
-Members of different versions can run together during an upgrade. Each cluster version enables features that older
-programs do not have. Once a feature is enabled, a node whose program lacks this feature can no longer join the cluster.
-An older program refuses to read the state of a cluster with newer features, and the other members refuse its
-connections. `raftkv.version` lists what each cluster version enables.
+Each cluster version enables features that older programs lack (`raftkv.version`). Such a program then refuses to read
+the state, and the other members refuse its connections.
 """
 
 from __future__ import annotations
@@ -33,11 +31,10 @@ class ClusterVersion:
     """Raises the cluster version while this node is the leader.
 
     Args:
-        present: returns the current cluster version, as this node has applied it.
+        present: returns the cluster version that this node has applied.
         peers: returns the connected peers, and the highest version that each supports.
-        wait_s: time for which all members must support a higher version before it is used. Until the cluster version is
-            raised, members can still return to an older program. A new cluster uses the highest cluster version at
-            once.
+        wait_s: time for which all members must support a higher version before it is used, so that they can still
+            return to an older program. A new cluster does not wait.
     """
 
     def __init__(
@@ -60,9 +57,7 @@ class ClusterVersion:
         return self._present()
 
     def is_undecided(self, version: int) -> bool:
-        """Return whether the cluster version is still below `version`, although every connected member already supports
-        `version`.
-        """
+        """Return whether the cluster is still below `version`, although every connected member supports it."""
         return self._present() < version and min(self._known().values()) >= version
 
     async def run(self) -> None:
@@ -91,9 +86,7 @@ class ClusterVersion:
         return present == FIRST_VERSION or now - self._supported_since >= self._wait_s
 
     def older(self) -> list[str]:
-        """Return the members that might not support the highest cluster version, including members that are not
-        connected.
-        """
+        """Return the members that are not known to support the highest cluster version, such as disconnected ones."""
         known = self._known()
         return [
             member.name or f"{member.ID:x}"

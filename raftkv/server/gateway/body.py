@@ -14,9 +14,7 @@ from raftkv.server.gateway.go_json import TRUNCATED, Malformed
 T = TypeVar("T")
 
 LONG_BYTES = 64 * 1024
-"""JSON values above this size are converted on another thread, so that they do not delay heartbeats. Converting 100 KB
-of JSON takes a millisecond or two.
-"""
+"""Larger values are converted on another thread, so as not to delay heartbeats. 100 KB take one or two ms."""
 JSON_PER_MESSAGE_BYTE = 2
 """Maximum size of a JSON body, as a multiple of the largest request message. Base64 takes 4/3 of the original size, and
 field names and quotes take a little more.
@@ -26,11 +24,7 @@ Parse = Callable[[str, int], tuple[T, int] | None]
 
 
 class Body:
-    """The body of one HTTP request, which can contain several JSON values.
-
-    Args:
-        message_bytes_max: maximum size of a request message, which also limits how much of the body is buffered.
-    """
+    """The body of one HTTP request, with one or more JSON values. `message_bytes_max` also limits its buffer."""
 
     def __init__(self, exchange: Exchange, message_bytes_max: int) -> None:
         self._exchange = exchange

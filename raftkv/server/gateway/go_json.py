@@ -22,9 +22,7 @@ TOO_DEEP = "exceeded max depth"
 _SPACE = re.compile(r"[ \t\n\r]*")
 _CUT_WORD = re.compile(r"t(?:ru?)?|f(?:a(?:ls?)?)?|n(?:ul?)?|-|[.eE][-+0-9.eE]*|")
 _CUT_ESCAPE = re.compile(r"\\?(?:u[0-9a-fA-F]{0,3})?|[0-9a-fA-F]{0,3}")
-"""`_CUT_WORD` and `_CUT_ESCAPE` detect a text that ends within a JSON value. To detect a truncated text, match
-`_CUT_WORD` and `_CUT_ESCAPE` at the position where Python reports a syntax error.
-"""
+"""Both patterns match at the position of Python's syntax error if the text ends within a value."""
 _NUMBER_REST = re.compile(r"[.eE]")
 
 
@@ -79,11 +77,7 @@ def next_value(text: str, start: int) -> tuple[Any, int] | None:
 
 
 def only_value(text: str) -> Any:
-    """Return the value of a text that contains exactly one JSON value.
-
-    Raises:
-        Malformed
-    """
+    """Return the only JSON value in a text. Raises Malformed otherwise."""
     try:
         found = next_value(text, 0)
     except Malformed as error:

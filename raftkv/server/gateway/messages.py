@@ -1,10 +1,8 @@
 """Conversion between JSON and protobuf messages, as in etcd's gateway.
 
-A JSON object can name a field as in the proto file or in camelCase. If a JSON object contains the same field in both
-forms, such as `range_end` and `rangeEnd`, the value of `rangeEnd` is used. In JSON, an integer may be written as a
-string, and an enum value as its name or its number. Bytes may be written in base64 or as an array of numbers. JSON
-fields that are null or unknown are ignored. Fields are read in the order of the proto file, so the same invalid request
-always gets the same error.
+A field can be named as in the proto file or in camelCase; with both `range_end` and `rangeEnd`, the latter counts. An
+integer may be a string, an enum value its name or its number, and bytes base64 or an array of numbers. Null and unknown
+fields are ignored. Fields are read in the order of the proto file, so an invalid request always gets the same error.
 
 Source: the Go package jsonpb from golang/protobuf, which etcd 3.4 uses, and the responses of etcd 3.4 in
 tests/server/gateway.
@@ -42,12 +40,7 @@ _INTEGERS = {
 
 
 def read_message(message: Message, value: Any) -> None:
-    """Set the fields of a message from a JSON value.
-
-    Raises:
-        Malformed: the JSON value does not match the type of the message. The error text is the same as that of Go's
-            JSON decoder.
-    """
+    """Set the fields of a message from a JSON value. Raises Malformed with Go's text if the types do not match."""
     try:
         _read_message(message, value)
     except RecursionError:

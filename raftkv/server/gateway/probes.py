@@ -104,17 +104,14 @@ class Probes:
             raise RequestError("alarm activated: CORRUPT")
 
     async def _alarms(self, *, serializable: bool) -> set[str]:
-        """Return the names of the active alarms. With `serializable`, the alarms come from this node's own state, which
-        might be outdated.
-        """
+        """Return the names of the active alarms; with `serializable`, from this node's possibly outdated state."""
         read = self._node.read_local if serializable else self._node.read
         alarms = await read(lambda machine: machine.records.alarms, timeout_s=HEALTH_TIMEOUT_S)
         return {rpc_pb2.AlarmType.Name(alarm.kind) for alarm in alarms if alarm.kind}
 
     async def _non_learner(self) -> None:
-        """A learner is not ready (`/readyz`) until it is promoted, as in etcd. If the cluster has a setting for the
-        number of voters, learners count as ready, too, because they might be spare members that serve all requests and
-        are never promoted.
+        """As in etcd, a learner is not ready, unless the cluster keeps a number of voters: spares serve all requests,
+        and might never be promoted.
         """
         raft = self._node.raft
         if raft.node_id in raft.membership.learners and not self._sources.machine.records.settings.voters:

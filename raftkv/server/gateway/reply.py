@@ -19,8 +19,6 @@ class Reply:
 
 
 def plain(text: str, *, status: int = 200, nosniff: bool = False, headers: Headers = ()) -> Reply:
-    """Return a response in plain text. Error responses have a header that stops browsers from guessing the content
-    type, as with Go's `http.Error`.
-    """
+    """Return plain text. As with Go's `http.Error`, an error forbids browsers to guess its content type."""
     sniffing = [("X-Content-Type-Options", "nosniff")] if nosniff or status != 200 else []
     return Reply(status, [("Content-Type", PLAIN), *sniffing, *headers], text.encode())

@@ -1,8 +1,7 @@
 """Calls gRPC handlers for HTTP requests, and sends their responses as JSON.
 
-If a method sends a stream of responses, each response is one line of JSON, `{"result": …}`. The HTTP headers are sent
-with the first response of a stream. If a call fails before its first response, the error therefore determines the HTTP
-status. An error after the first response is reported in the last line, `{"error": …}`.
+Each response of a stream is one line, `{"result": …}`. The HTTP headers go with the first one, so an earlier error
+determines the HTTP status, and a later one is the last line, `{"error": …}`.
 
 Source: grpc-gateway 1.9 as used by etcd 3.4, and its responses (tests/server/gateway).
 """
@@ -78,20 +77,14 @@ class JsonCall:
     connection: str
     send: Send
     identity: Identity | None = None
-    """A client certificate does not log a user in if the request arrived as JSON. etcd's JSON gateway ignores client
-    certificates, too, because it would otherwise log in every client with the gateway's own certificate.
-    """
+    """A certificate logs no user in over JSON, as in etcd, whose gateway would pass on its own certificate."""
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         async with asyncio.timeout(stalled_s):
             await self.send(response)
 
     async def carry_out(self, rpc: Rpc, request: bytes, requests: Callable[[], AsyncIterator[bytes]]) -> None:
-        """Call a gRPC method with `request`, or with all `requests` if the method takes a stream.
-
-        Raises:
-            RequestError: the gRPC method has failed.
-        """
+        """Call a gRPC method with `request`, or with all `requests` if it takes a stream. Raises its RequestError."""
         if rpc.unary is not None:
             pending = _PendingJsonCall(self)
             is_grouped = self.deadline is None and rpc.gathered is not None and rpc.gathered(request, pending)
@@ -165,9 +158,7 @@ class Rpcs:
         await call.carry_out(self._rpcs[method.path], first or b"", lambda: self._requests(method, body, first))
 
     async def _requests(self, method: Method, body: Body, first: bytes | None) -> AsyncIterator[bytes]:
-        """Yield the requests in an HTTP body, one after the other. If a request after the first one is malformed, the
-        stream ends without an error, as in etcd.
-        """
+        """Yield the requests in an HTTP body. As in etcd, a malformed one after the first ends the stream silently."""
         raw = first
         while raw is not None:
             yield raw
@@ -179,12 +170,8 @@ class Rpcs:
                 return
 
     async def _next(self, method: Method, body: Body) -> bytes | None:
-        """Return the next request in an HTTP body, serialized; None at the end of the body.
-
-        Raises:
-            MalformedRequest: the JSON is invalid, or does not match the request type of the gRPC method. The error text
-                is the same as in etcd, except for JSON syntax errors.
-            TooLarge
+        """Return the next request in an HTTP body, serialized; None at its end. Errors have etcd's texts, except for
+        JSON syntax.
         """
         try:
             raw = await body.next(lambda text, start: _parse(method, text, start))

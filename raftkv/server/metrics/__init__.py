@@ -1,20 +1,17 @@
-"""Collects metrics for Prometheus, which have the same names as in etcd if they have the same meaning.
+"""Collects metrics for Prometheus, with etcd's names wherever the meaning is the same.
 
-Between two scrapes, the only cost of metrics is that the node increments counters. At each scrape, `collector.py` reads
-these counters, and also values that the node needs anyway for its normal operation. Each node has its own Prometheus
-registry; the process's global registry is not used.
+Between two scrapes, the node only increments counters. `collector.py` reads them at each scrape, together with values
+that the node has anyway. Each node has its own registry, and does not use that of the process. Metrics that etcd does
+not have begin with `raftkv_` (`raftkv_metrics.py`).
 
-etcd's Grafana dashboard and alert rules find the following metrics in raftkv, too: leader and its changes, proposals,
-sync times of log and database, database size and quota, puts, deletes, ranges and txns, watchers, RPCs by method, code
-and time, and process_*. Metrics that etcd does not have begin with `raftkv_` (`raftkv_metrics.py`).
+Differences from etcd:
 
-Some metrics differ slightly from those of etcd. The metric `etcd_disk_wal_fsync_duration_seconds` is the time for
-writing and syncing a group of log entries. The metric `etcd_disk_backend_commit_duration_seconds` is the duration of an
-LMDB commit, which happens about once a second under load. The metrics for the size of the database have the values that
-LMDB reports. The metrics `etcd_server_health_success` and `etcd_server_health_failures` have no declared type, because
-the Prometheus library would append `_total` to the names of counters.
+- `etcd_disk_wal_fsync_duration_seconds` is the time for writing and syncing a group of log entries.
+- `etcd_disk_backend_commit_duration_seconds` and the sizes of the database are those of LMDB.
+- `etcd_server_health_success` and `etcd_server_health_failures` have no type, because the Prometheus library would
+  append `_total` to a counter.
 
-`docs/monitoring.md` lists the metrics of etcd that raftkv does not have.
+`docs/monitoring.md` lists all metrics, and those of etcd that raftkv does not have.
 """
 
 from __future__ import annotations

@@ -75,9 +75,7 @@ class Metrics:
 
 
 class KeyCount:
-    """Counts the keys in the store. The first count reads the whole index of keys, in steps between the requests of
-    clients. After the first count, counting is fast.
-    """
+    """Counts the keys. The first count reads the whole index, in steps between requests; later ones are fast."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -101,20 +99,16 @@ class KeyCount:
 
 
 def _begin(machine: StateMachine) -> RangeReading:
-    """Begin to count the keys, on the state machine's thread. Reads by the node itself are not counted in the metrics,
-    because no client has sent them.
-    """
+    """Begin to count on the apply thread. No client has sent this read, so the metrics do not count it."""
     reading = RangeReading(machine, ALL_KEYS, THE_NODE)
     machine.operation_counts.ranges -= 1
     return reading
 
 
 class NodeCollector(Collector):
-    """Collects the metrics that etcd has, too. Use this object only on the event loop.
+    """Collects the metrics that etcd has, too, on the event loop only.
 
-    Attributes:
-        key_count: number of keys in the store, which must be set before each collection, because another thread counts
-            the keys.
+    Set `key_count` before each collection: another thread counts the keys.
     """
 
     def __init__(self, sources: Sources, health: HealthCounts) -> None:
@@ -211,9 +205,8 @@ class NodeCollector(Collector):
         yield took
 
     def _calls(self) -> Iterator[Metric]:
-        """Return the counters of all RPC methods, including counters that are 0, because Prometheus needs a first value
-        to compute a rate. Each method always has a counter for the status code OK. The counter for any other status
-        code appears only after a call has ended with that code.
+        """Return the counters of all methods. That for OK is there even if it is 0, because Prometheus needs a first
+        value for a rate. Other status codes appear after their first call.
         """
         labels = ("grpc_type", "grpc_service", "grpc_method")
         started = _family("grpc_server_started_total", labels)
@@ -259,9 +252,7 @@ def _counter(name: str, value: float) -> Metric:
 
 
 def _plain_counter(name: str, value: float) -> Metric:
-    """Return a counter whose name does not end in `_total`. The Prometheus library would add `_total` to a metric of
-    type counter, so the type is left undefined.
-    """
+    """Return a counter without a type, because the Prometheus library would add `_total` to its name."""
     metric = Metric(name, HELP[name], "unknown")
     metric.add_sample(name, {}, float(value))
     return metric

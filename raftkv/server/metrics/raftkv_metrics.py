@@ -23,11 +23,7 @@ PREFIX: Final = "raftkv_"
 
 
 class OwnCollector(Collector):
-    """Collects the metrics that only raftkv has. Use this object only on the event loop.
-
-    Attributes:
-        drill: result of the last failure drill, which must be set before each collection.
-    """
+    """Collects the metrics that only raftkv has, on the event loop only. Set `drill` before each collection."""
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources

@@ -1,16 +1,14 @@
 """Determines which member of the cluster a starting node is.
 
-- If the data directory has data, the node is the member to which the data belongs, and the flags `--initial-*` are
-  ignored.
-- `--initial-cluster-state new`: the node is one of the first members, which `--initial-cluster` lists.
-- `--initial-cluster-state existing`: the node was added to a running cluster (`raftkv member add`). A joining node asks
-  its peers for the ID of the cluster and for the member table. A joining node finds its own member ID in the member
-  table, in the entry that has its peer URLs.
+- With data, it is the member to which the data belongs, and the flags `--initial-*` are ignored.
+- `--initial-cluster-state new`: it is one of the first members, which `--initial-cluster` lists.
+- `--initial-cluster-state existing`: it was added to a running cluster (`raftkv member add`). It asks its peers for the
+  cluster's ID and the member table, and finds its own ID there by its peer URLs.
 
 Until a new cluster has elected its first leader, its members can be restarted with corrected flags.
 
-A member of a new cluster that has no data first asks the other members whether the cluster already exists. If a member
-without data finds that its cluster exists, it has lost its data (`rebuilding`), or it was removed and added again.
+A first member without data asks the others whether the cluster already exists. If so, it has lost its data
+(`rebuilding`), or it was removed and added again.
 """
 
 from __future__ import annotations
@@ -43,36 +41,26 @@ ASK_AGAIN_S = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The identity of this node's member, and the initial contents of its state machine. `bootstrap` is None if the
-    state machine already has contents.
-    """
+    """This member's identity, and the first contents of its state machine; None if it already has contents."""
 
     identity: Identity
     bootstrap: Bootstrap | None
 
 
 def stored_identity(data_dir: Path) -> Identity | None:
-    """Return the member whose data is in a directory; None if the directory has no data.
-
-    Raises:
-        DataDirError: the member's identity cannot be read.
-    """
+    """Return the member whose data is in a directory, if any. Raises DataDirError if its identity is unreadable."""
     has_state = (data_dir / "state" / DATA_FILE).exists()
     return DataDir.identity_in(data_dir) if has_state else None
 
 
 async def find_origin(config: ServerConfig, tls: ClientContext | None) -> Origin:
-    """Determine which member of the cluster this node is.
-
-    Args:
-        config: flags of this node.
-        tls: TLS settings for connections to the other members, which a joining node asks for the member table.
+    """Determine which member of the cluster this node is. `tls` is for asking the other members.
 
     Raises:
-        ConfigError: this node must join an existing cluster, but the cluster does not list it as a member.
+        ConfigError: this node must join an existing cluster, which does not list it.
         DataLostError: this member has run before, and its data is missing.
         PeerError: this node must join an existing cluster, but no member answers.
-        DataDirError: the data of this node cannot be read.
+        DataDirError: the data cannot be read.
     """
     known = stored_identity(config.data_dir)
     if known is not None:
@@ -101,9 +89,7 @@ async def find_origin(config: ServerConfig, tls: ClientContext | None) -> Origin
 
 
 async def ask_for_cluster(config: ServerConfig, tls: ClientContext | None) -> peer_pb2.Roster | None:
-    """Ask the other members of a new cluster whether the cluster already exists. Returns the newest member table; None
-    if no other member runs yet.
-    """
+    """Ask the other first members whether the cluster exists. Returns the newest member table; None if none runs."""
     answers = await ask_members(peer_addresses(config), tls)
     rosters = [one for one in answers if isinstance(one, peer_pb2.Roster) and is_own_cluster(config, one)]
     return max(rosters, key=freshness, default=None)
@@ -117,9 +103,8 @@ def freshness(roster: peer_pb2.Roster) -> tuple[bool, int]:
 
 
 def is_own_cluster(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
-    """Return whether this node, according to its flags, belongs to the cluster that sent the member table `roster`.
-    After a restore from a snapshot, the cluster's ID can differ from the ID that follows from the flags. The IDs of the
-    cluster's first members stay the same after a restore.
+    """Return whether this node's flags belong to the cluster that sent `roster`. A restore can change the cluster's ID,
+    but not the IDs of its first members.
     """
     return roster.cluster_id == config.cluster_id or MemberTable.of(roster.table).has_had(config.member_id)
 
@@ -129,9 +114,7 @@ def _own_member(config: ServerConfig, roster: peer_pb2.Roster) -> rpc_pb2.Member
 
 
 def _first_member(config: ServerConfig, roster: peer_pb2.Roster | None = None) -> Origin:
-    """Return the identity and the initial state of a member that has never started. `roster` is the member table of the
-    cluster; None if no other member runs.
-    """
+    """Return the origin of a member that has never started. `roster` is None if no other member runs."""
     members, membership = config.initial_members(), config.initial_membership()
     number = config.cluster_id
     if roster is not None and number == cluster_id([member.ID for member in roster.table.members]):
@@ -177,9 +160,7 @@ def check_owner(config: ServerConfig, identity: Identity, table: MemberTable) ->
 
 
 def warn_of_other_members(config: ServerConfig, identity: Identity, table: MemberTable) -> None:
-    """Log a warning if `--initial-cluster` is ignored, and lists neither the first members of the cluster nor the
-    current members.
-    """
+    """Warn if the ignored `--initial-cluster` lists neither the first members nor the current ones."""
     listed, members = config.initial_cluster, table.members
     if config.initial_cluster_state != "new" or not listed or _has_same_ids(config, identity):
         return
@@ -226,9 +207,7 @@ def _members_without_leader(data_dir: DataDir) -> int:
 
 
 async def _ask_until_known(config: ServerConfig, tls: ClientContext | None) -> tuple[peer_pb2.Roster, rpc_pb2.Member]:
-    """Ask the other members until one of them has this node in its member table. A member might answer before it has
-    applied the log entry that adds this node.
-    """
+    """Ask the other members until one lists this node. They might not have applied its addition yet."""
     addresses = peer_addresses(config)
     if not addresses:
         raise ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask, or --join")
@@ -260,9 +239,7 @@ def peer_addresses(config: ServerConfig) -> list[str]:
 
 
 async def ask_members(addresses: Sequence[str], tls: ClientContext | None) -> list[peer_pb2.Roster | PeerError]:
-    """Ask the nodes at these addresses for their member tables. The function waits up to a second for a node that does
-    not answer.
-    """
+    """Ask the nodes at these addresses for their member tables, and wait up to a second for each."""
     return await asyncio.gather(*(_ask(address, tls) for address in addresses))
 
 
@@ -275,9 +252,7 @@ async def _ask(address: str, tls: ClientContext | None) -> peer_pb2.Roster | Pee
 
 
 def dial_address_of(url: str, elsewhere: str | None) -> str:
-    """Return the address for a connection to a peer URL. `elsewhere` is the `host:port` that `--peer-dial` gives for
-    this peer.
-    """
+    """Return the address to dial for a peer URL. `elsewhere` is its `host:port` from `--peer-dial`."""
     if elsewhere is None:
         return dial_address(url)
     return f"https://{elsewhere}" if is_tls(url) else elsewhere

@@ -19,11 +19,10 @@ log = logging.getLogger("raftkv.server")
 
 
 def open_tls(config: ServerConfig) -> Tls | None:
-    """Load the certificate for client ports, or create a certificate for --auto-tls. Returns None if the node serves no
-    https:// URL, and therefore needs no certificate.
+    """Load the certificate for client ports, or create one for --auto-tls. Returns None without an https:// URL.
 
     Raises:
-        ConfigError: a certificate file is invalid. The error message names the command-line flag of the invalid file.
+        ConfigError: a file is invalid; the message names its flag.
     """
     tls = config.tls
     _warn_of_open_urls(config)
@@ -39,11 +38,10 @@ def open_tls(config: ServerConfig) -> Tls | None:
 
 
 def open_peer_tls(config: ServerConfig) -> Tls | None:
-    """Load the certificate for connections between members. A node that listens without TLS also loads its certificate
-    for peers, because other members might require TLS.
+    """Load the certificate for peers, even if this node listens without TLS: other members might require it.
 
     Raises:
-        ConfigError: a certificate file is invalid. The error message names the command-line flag of the invalid file.
+        ConfigError: a file is invalid; the message names its flag.
     """
     tls = config.peer_tls
     if tls.cert_file and tls.key_file:
@@ -72,13 +70,7 @@ def _warn_of_open_urls(config: ServerConfig) -> None:
 
 
 def _self_signed_pair(data_dir: Path, *, hosts: Collection[str], years: int, for_peers: bool = False) -> ServerPair:
-    """Return the self-signed certificate for --auto-tls, and the private key of this certificate. If there is no
-    certificate, or if the certificate is not valid now, a new one is created. The certificate has the same place in the
-    data directory as in etcd.
-
-    Raises:
-        ConfigError: the certificate cannot be read or written.
-    """
+    """Return the certificate and key for --auto-tls, where etcd keeps them. Creates them unless they are valid."""
     kind, flag = ("peer", "--peer-auto-tls") if for_peers else ("client", "--auto-tls")
     directory = data_dir / "fixtures" / kind
     pair = ServerPair(directory / "cert.pem", directory / "key.pem", flag, flag)

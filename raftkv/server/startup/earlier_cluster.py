@@ -1,10 +1,9 @@
 """Prevents a member that has lost its data from creating its cluster a second time.
 
-The first member of a cluster creates the cluster alone. The flags of the first member name no other member, so it
-cannot ask another member whether the cluster already exists. The tie-breaker's record shows that a cluster exists, even
-if no other member runs, for example after a power cut. The name of each record contains the ID of its cluster, which
-follows from the flags of the first members. Without a record, only a call from a running member shows that the cluster
-exists, so the first member waits for such a call before it serves.
+A member that has created its cluster alone has no other member in its flags, and so none to ask. The tie-breaker's
+record shows that the cluster exists even if no member runs, for example after a power cut: its name contains the
+cluster's ID, which follows from the flags. Without a record, only a call from a running member shows it, so the first
+member waits for such a call before it serves.
 """
 
 from __future__ import annotations
@@ -56,17 +55,12 @@ def former_members_s(config: ServerConfig) -> float:
 
 
 async def wait_for_earlier_cluster(config: ServerConfig, waits_for: Callable[[str], object] = log.warning) -> None:
-    """If this node has to create its cluster, but a tie-breaker record of this cluster already exists, wait until
-    another member of the cluster runs. Return at once if this node has data, or joins a cluster.
+    """Wait for another member if this node would create a cluster that already has a tie-breaker record.
 
-    If this node cannot reach the storage of the tie-breaker's record, it does not know whether a record exists. While
-    the storage of the tie-breaker's record is unreachable, a node waits only if `--initial-cluster` names no other
-    member. If `--initial-cluster` names several members, one member without data cannot create the cluster alone,
-    because an election needs a majority.
+    If the record's storage is unreachable, the node waits only if `--initial-cluster` names no other member. With
+    several members, it cannot create the cluster alone anyway, because an election needs a majority.
 
-    Args:
-        config: flags of this node.
-        waits_for: function that is called with the reason for the wait, whenever this reason changes.
+    `waits_for` is called with each new reason for the wait.
 
     Raises:
         DataLostError: a member of the cluster runs, or this node's data was set aside, so it must copy the data.
@@ -92,12 +86,7 @@ async def wait_for_earlier_cluster(config: ServerConfig, waits_for: Callable[[st
 
 
 def _check_set_aside(config: ServerConfig) -> None:
-    """Data that was set aside shows that the cluster exists.
-
-    Raises:
-        DataLostError: this member must copy the data of its former peers.
-        DataDirError: this member had no peers.
-    """
+    """Raise if data that was set aside shows that the cluster exists. DataLostError makes the member copy it."""
     all_kept = list_set_aside(config.data_dir)
     if all_kept and DataDir.identity_in(config.data_dir) is not None:
         return  # An interrupted rebuild has already given the directory to the new member.
@@ -150,9 +139,7 @@ async def _wait(
 
 
 async def _reason_to_wait(config: ServerConfig, records: Mapping[int, Record], *, known: str = "") -> str:
-    """Return why this node must not create its cluster now; an empty string if it may create the cluster. `known` is
-    the return value of the previous call.
-    """
+    """Return why this node must not create its cluster now; empty if it may. `known` is the previous result."""
     try:
         async with asyncio.timeout(READ_S):
             found = [number for number, record in records.items() if await record.has_cluster()]

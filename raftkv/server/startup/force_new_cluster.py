@@ -1,12 +1,11 @@
 """`raftkv serve --force-new-cluster`: continue with one member after the quorum was lost for good.
 
-The remaining member begins a new term, as if a quorum had elected it. In the new term, the remaining member adds
-entries to its log that remove all other members. All older entries in the log of the remaining member count as
-committed. The remaining member starts as usual after these changes, and new members can join. A cluster keeps its ID,
-its sessions and its leases when it continues with one member. If a removed member starts again, the remaining member
-tells it about the removal, and the removed member stops. The new term has a mark of its own (`raftkv.lineage`), and is
-higher than the term in the tie-breaker's record, so that a member that has continued alone stops when it reads the
-record.
+The survivor begins a new term, as if a quorum had elected it, and appends entries that remove all other members. All
+older entries in its log count as committed. It then starts as usual, and new members can join. The cluster keeps its
+ID, its sessions and its leases. A removed member that starts again is told of its removal, and stops.
+
+The new term has a mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker's record, so that
+a member that has continued alone stops when it reads the record.
 
 Source: etcd, `createConfChangeEnts` in server/etcdserver/raft.go.
 """
@@ -40,9 +39,7 @@ from raftkv.storage.refusal import end_refusal
 from raftkv.transport.dialing import ClientContext
 
 DONE_FILE = "force-new-cluster.done"
-"""This file shows that `--force-new-cluster` was carried out, so that a restart does not repeat it. A second run of
-`--force-new-cluster` would remove new members that have not started yet.
-"""
+"""Keeps a restart from repeating `--force-new-cluster`, which would remove new members that have not started yet."""
 
 READ_S = 5.0
 
@@ -50,12 +47,9 @@ log = logging.getLogger("raftkv.server")
 
 
 async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: ClientContext | None) -> None:
-    """Append entries to this member's log that remove all other members, unless this was done before.
+    """Append entries that remove all other members, unless this was done before.
 
-    Args:
-        config: flags of this member.
-        data_dir: data directory of this member, whose log and state must not be open yet.
-        tls: TLS settings for connections to the other members, to check that none of them still runs.
+    The log and the state must not be open yet. `tls` is for checking that no other member still runs.
 
     Raises:
         ConfigError: another member still answers, or this member was removed from the cluster.

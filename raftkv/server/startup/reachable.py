@@ -1,6 +1,4 @@
-"""Finds the address that a node should advertise if it listens on all addresses of its host. The functions in this
-module look up host names, but send nothing else to the network.
-"""
+"""Finds the address to advertise if a node listens on all addresses. Only name lookups reach the network."""
 
 from __future__ import annotations
 
@@ -22,20 +20,15 @@ log = logging.getLogger("raftkv.server")
 
 LOOPBACK = "127.0.0.1"
 _ROUTES = ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1"))
-"""Addresses that are reserved for documentation, and to which the operating system would connect through the default
-route.
-"""
+"""Addresses reserved for documentation, which the operating system would reach through the default route."""
 _SIOCGIFADDR = 0x8915
 """The Linux ioctl that returns the IPv4 address of a network interface."""
 
 
 def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> str:
-    """Return the host to advertise in place of a wildcard address such as 0.0.0.0; an empty string if no URL has a
-    wildcard address.
+    """Return the host to advertise in place of a wildcard such as 0.0.0.0; empty if no URL has one.
 
-    Args:
-        config: flags of this node.
-        own_addresses: addresses of this host, without loopback, the best one first.
+    `own_addresses` are those of this host, without loopback, the best one first.
 
     Raises:
         ConfigError: this host has only a loopback address, which other members cannot reach.
@@ -55,10 +48,7 @@ def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> s
 
 
 def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:
-    """Advertise the host that the member table has for this member, if the host in `--initial-cluster` is outdated.
-
-    `raftkv member update` might have changed the member table since `--initial-cluster` was written.
-    """
+    """Advertise this member's host from the member table, if `member update` has made `--initial-cluster` outdated."""
     is_from_list = any(map(has_wildcard, config.initial_advertise_peer_urls or config.listen_peer_urls))
     hosts = [host_of(url) for url in (member.peerURLs if member else ())]
     if (
@@ -77,9 +67,7 @@ def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> Se
 
 
 def are_same_places(urls: Collection[str], others: Collection[str]) -> bool:
-    """Return whether two lists of URLs lead to the same ports of the same hosts. Host names are looked up, because
-    different names can have the same address.
-    """
+    """Return whether two lists of URLs lead to the same ports of the same hosts, after looking up their names."""
     if set(urls) == set(others):
         return True
     if {url.rpartition(":")[2] for url in urls} != {url.rpartition(":")[2] for url in others} or any(
@@ -102,11 +90,7 @@ def _places(url: str) -> set[tuple[str, str, object]]:
 
 
 def own_addresses() -> list[str]:
-    """Return this host's addresses on its default route, IPv4 first. Without a default route, return the addresses of
-    the host's network interfaces.
-
-    The function asks the operating system which address a connection would use, but sends no packets.
-    """
+    """Return this host's addresses on its default route, IPv4 first, or else those of its interfaces. Sends nothing."""
     found = []
     for family, target in _ROUTES:
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -116,9 +100,7 @@ def own_addresses() -> list[str]:
 
 
 def _interface_addresses() -> list[str]:
-    """Return the IPv4 addresses of this host's network interfaces, without loopback addresses. This function works on
-    Linux only. A host in an isolated container network has no default route.
-    """
+    """Return the IPv4 addresses except loopback, on Linux only. An isolated container network has no default route."""
     found: list[str] = []
     if sys.platform == "linux":
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:

@@ -101,17 +101,11 @@ log = logging.getLogger("raftkv.server")
 
 
 async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
-    """Replace this member, whose node has stopped, by a new member without data. Returns the flags with which the new
-    member starts.
-
-    Args:
-        config: the flags of this member.
-        damage: the error that has stopped the node.
+    """Replace this member, which `damage` has stopped, by a new one without data. Returns the flags for its start.
 
     Raises:
-        RaftkvError: the other members cannot replace this member, so `damage` is raised again, and the data is
-            unchanged.
-        StorageError: the disk failed. The next start of the node continues the replacement.
+        RaftkvError: `damage` again, if the other members cannot replace this one. The data is unchanged.
+        StorageError: the disk failed. The next start continues the replacement.
     """
     peer_tls = open_peer_tls(config)
     tls = None if peer_tls is None else peer_tls.client_context
@@ -165,9 +159,7 @@ class _Replacement:
         self._tls = tls
 
     async def find(self, damage: RaftkvError) -> tuple[rpc_pb2.Member, peer_pb2.Roster]:
-        """Return the new member that replaces this one, and the newest member table. Raises the exception `damage` if
-        the cluster does not replace the damaged member.
-        """
+        """Return the member that replaces this one, and the newest member table. Raises `damage` if there is none."""
         now = asyncio.get_running_loop().time
         end, is_told = now() + QUORUM_WAIT_S, False
         while True:
@@ -240,9 +232,8 @@ class _Replacement:
         return member.isLearner and not member.name and not is_known
 
     async def _replace(self, member: rpc_pb2.Member, cluster_id: int, addresses: Collection[str]) -> str:
-        """Ask the members at these addresses to replace this member. The request goes to all of them, because only the
-        leader can replace a member, and a damaged member does not know the leader. Returns the reason if this member
-        was not replaced; otherwise an empty string.
+        """Ask all these addresses to replace this member, which does not know the leader. Returns why not, or an empty
+        text.
         """
         results = await asyncio.gather(*(self._ask(address, member, cluster_id) for address in addresses))
         if not all(results):
@@ -264,9 +255,7 @@ def _serves(roster: peer_pb2.Roster) -> bool:
 
 
 def _with_advice(damage: RaftkvError, reason: str, data_dir: Path) -> RaftkvError:
-    """Return `damage` with a longer text, which tells why this member cannot copy the data from the others, and what to
-    do.
-    """
+    """Return `damage` with the reason why the data cannot be copied from the others, and what to do."""
     if isinstance(damage, MemberRemovedError) and reason in (REMOVED, AUTO_REBUILD_OFF):
         return damage  # Its own text says what to do.
     return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {_advice(reason, data_dir)}")

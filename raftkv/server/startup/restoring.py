@@ -1,10 +1,8 @@
 """Reads and changes the data directory of a stopped member, for the commands `raftkv snapshot restore`, `raftkv
 snapshot save --data-dir` and `raftkv defrag --data-dir`.
 
-The writes of the last second or so are only in a member's log, and not yet in its database. A copy of a member's
-database is therefore complete only after the log was applied to it. The commands apply all entries of the log to the
-copy of the database, even entries that might not be committed. A newly elected leader would also commit all entries of
-its log.
+The writes of the last second or so are only in the log, so a copy of the database is complete only after the log was
+applied to it. That includes entries that might not be committed, as a newly elected leader would commit them, too.
 
 A restore builds the new data directory in a hidden scratch directory, which it locks:
 
@@ -127,11 +125,8 @@ def _marks_of(target: Path) -> list[Path]:
 def _restoring(target: Path) -> Iterator[Path]:
     """Yield an empty, locked scratch directory for a restore, and remove the files of earlier attempts.
 
-    After a failure, the scratch directory is emptied and stays as a mark. It is removed only if the input of a first
-    attempt is refused, or if `target` has data by now.
-
-    Raises:
-        DataDirError: `target` has other files, or another restore is filling it.
+    After a failure, it is emptied and stays as a mark. It is removed only if the input of a first attempt is refused,
+    or if `target` has data by now.
     """
     _check_free(target)
     marks = _marks_of(target)
@@ -177,9 +172,7 @@ def _undo(mark: Path, target: Path) -> None:
 
 
 def _copy_with_log(path: Path, state: Path, *, skip_hash_check: bool, without_log: bool) -> None:
-    """Copy a database to an empty directory. If the database belongs to a stopped member, also apply the member's log
-    to the copy.
-    """
+    """Copy a database to an empty directory, and apply its log if it belongs to a stopped member."""
     member = path.absolute().parent.parent
     is_member = skip_hash_check and path.name == DATA_FILE and (member / FORMAT_FILE).exists()
     with DataDir.held(member) if is_member else nullcontext():
@@ -213,12 +206,9 @@ def _open_copy(data_dir: Path, state: Path) -> StateMachine:
 
 @contextmanager
 def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes]]:
-    """Yield the pieces of a snapshot of a stopped member. Together, the pieces of the snapshot form a file like those
-    of `raftkv snapshot save`. The member's data directory is not changed.
+    """Yield a snapshot of a stopped member in pieces, like `raftkv snapshot save`, without changing its data.
 
-    Args:
-        data_dir: data directory of the member.
-        scratch: an existing directory with room for a temporary copy of the database.
+    `scratch` is an existing directory with room for a temporary copy of the database.
 
     Raises:
         DataDirError: the member is running, or `data_dir` is not a data directory.
@@ -273,9 +263,7 @@ def _check_free(target: Path) -> None:
 
 
 def _move_up(scratch: Path) -> None:
-    """Move everything from `scratch` to its parent directory. The file that marks a directory as a data directory is
-    moved last, when all other files are in place.
-    """
+    """Move everything from `scratch` to its parent. The file that marks a data directory comes last."""
     for path in sorted(scratch.iterdir(), key=lambda path: path.name == FORMAT_FILE):
         sync_directory(scratch.parent)  # The order must also hold after a power cut.
         path.rename(scratch.parent / path.name)
