@@ -220,7 +220,7 @@ class ServerConfig:
         if self.initial_cluster_state not in ("new", "existing"):
             raise ConfigError(f"--initial-cluster-state: {self.initial_cluster_state!r}; allowed are new, existing")
         if not self.initial_cluster_token:
-            raise ConfigError("--initial-cluster-token: is empty; any text that tells this cluster from others will do")
+            raise ConfigError("--initial-cluster-token: is empty; allowed: any text that is unique to this cluster")
         if self.initial_cluster and self.name not in self.initial_cluster:
             raise ConfigError(
                 f"--initial-cluster: names {', '.join(sorted(self.initial_cluster))} but not this node, "
@@ -234,7 +234,7 @@ class ServerConfig:
         for name, urls in self.initial_cluster.items():
             if len(self.initial_cluster) > 1 and any(map(has_wildcard, urls)):
                 raise ConfigError(
-                    f"--initial-cluster: {name} at {','.join(urls)}: nobody can dial that; expected is the address at which "
+                    f"--initial-cluster: {name} at {','.join(urls)}: is a wildcard address; allowed: the address at which "
                     f"the others reach {name}"
                 )
         unknown = sorted(set(self.peer_dial) - set(self.initial_cluster))

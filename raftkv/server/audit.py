@@ -155,7 +155,7 @@ class AuditLog:
             full, self._file = self._file, self._open()
         except (OSError, ConfigError) as error:
             self._full_bytes = self._file.tell() + BYTES_MAX
-            log.error("the audit log is full, and goes on in the same file: %s", error)
+            log.error("cannot rotate the audit log, which continues in the same file: %s", error)
         else:
             self._full_bytes = BYTES_MAX
             full.close()

@@ -142,9 +142,9 @@ class LineageGuard:
         if outdated and not why and hello.HasField("receiver_data"):
             own = self._data_dir
             if why_outdated(_mark_of(hello.receiver_data), own.mark, own.earlier_run_ids):
-                why = "each of them has met the other with other data"
+                why = "each of them had other data when they were last connected"
         if outdated and not (why or self.is_known(hello) or self._node.raft.commit_index) and hello.claim.commit_index:
-            why = "one of them has committed entries, and the other one has only met it with another data directory"
+            why = "one of them has committed entries, and had another data directory when they were last connected"
         if not (why or outdated) and known != _mark_of(hello) and self._has_lost_acknowledged(hello):
             outdated = "it has an older copy of its data, without entries that it has acknowledged"
         if why or outdated:

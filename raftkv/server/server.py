@@ -320,7 +320,7 @@ class Server:
     async def _close_thread(self, what: str, close: Callable[[float], bool]) -> None:
         """Wait until a thread has finished writing to the disk, but give up if the disk hangs."""
         if not await asyncio.to_thread(close, DISK_WAIT_S):
-            log.error("the disk of %s has not come back for %g s: stopping without it", what, DISK_WAIT_S)
+            log.error("the disk of %s has not responded for %g s: stopping without waiting for it", what, DISK_WAIT_S)
             self._is_disk_hung = True
 
     def _close_data_dir(self, data_dir: DataDir) -> None:

@@ -50,7 +50,7 @@ def test_a_hung_disk_does_not_block_the_stop_of_a_node(servers: Servers) -> None
 
     assert serving.stop(signal.SIGTERM) == 0
 
-    assert any("the disk of the log has not come back" in line for line in serving.lines)
+    assert any("the disk of the log has not responded" in line for line in serving.lines)
 
 
 def test_a_bus_error_is_named_on_stderr(servers: Servers) -> None:

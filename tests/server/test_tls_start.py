@@ -119,7 +119,7 @@ def test_tls_flags_without_an_https_url_cause_a_warning(ca: Authority, caplog: p
     assert open_with(urls=HTTP) is None
 
     assert caplog.messages == [
-        "http://127.0.0.1:2379 is served without TLS, and no client's certificate is asked for; https:// is what switches it on"
+        "http://127.0.0.1:2379 is served without TLS, and client certificates are not checked; https:// enables it"
     ]
 
 

@@ -222,7 +222,7 @@ def serve(ctx: click.Context, /, **flags: Any) -> None:
             log.warning("%s", note)
         if flags["client_cert_file"] or flags["client_key_file"]:
             log.warning(
-                "--client-cert-file, --client-key-file have no effect here: no node is a client of clients' ports"
+                "--client-cert-file, --client-key-file have no effect here: a node needs no certificate to connect to its own client port"
             )
         config = with_reachable_host(config)
         run_loop(run(config, join=flags["join"]))

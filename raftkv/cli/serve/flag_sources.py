@@ -100,7 +100,9 @@ def gather(arguments: Sequence[str], options: Mapping[str, click.Option], enviro
     in_file, notes_on_file = from_file(file, options)
     beside = [one.where or one.name for one in given + variables if one.name != CONFIG_FILE]
     if beside:
-        notes_on_file.append(f"{file.value} counts alone, as in etcd: nobody looked at {', '.join(beside)}")
+        notes_on_file.append(
+            f"{file.value} replaces all other flags and variables, as in etcd; ignored: {', '.join(beside)}"
+        )
     return Words(in_file, others, notes + notes_on_file)
 
 
@@ -177,7 +179,7 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
         name = f"--{key}"
         where = f"{file.value}, line {line}"
         if name in line_of_name:
-            raise ConfigError(f"{where}: {key}: stands in line {line_of_name[name]} too")
+            raise ConfigError(f"{where}: {key}: is already set in line {line_of_name[name]}")
         line_of_name[name] = line
         option = options.get(name)
         if option is None or option.is_eager or name == CONFIG_FILE:
@@ -216,15 +218,15 @@ def _entries(file: Given) -> Iterator[tuple[str, list[str], int]]:
     except OSError as error:
         raise ConfigError(f"{called}: {path}: {error.strerror or error}") from None
     except UnicodeDecodeError as error:
-        raise ConfigError(f"{called}: {path}: is no text in {error.encoding.upper()}; save it as UTF-8") from None
+        raise ConfigError(f"{called}: {path}: is not valid {error.encoding.upper()}; save it as UTF-8") from None
     except yaml.MarkedYAMLError as error:
         line = f", line {error.problem_mark.line + 1}" if error.problem_mark else ""
-        raise ConfigError(f"{path}{line}: {error.problem or error.context}; expected are lines like name: n1") from None
+        raise ConfigError(f"{path}{line}: {error.problem or error.context}; expected lines such as name: n1") from None
     except yaml.YAMLError as error:
         raise ConfigError(f"{path}: {' '.join(str(error).split())}") from None
     if root is None:
         if not text.strip():  # An empty file is probably a mistake, and must not start a new, empty store.
-            raise ConfigError(f"{called}: {path}: is empty; expected are lines like name: n1")
+            raise ConfigError(f"{called}: {path}: is empty; expected lines such as name: n1")
         return
     for key, node in _pairs(root, path):
         if key.value in SECTIONS:
@@ -248,7 +250,7 @@ def _pairs(node: Any, path: Path) -> list[tuple[Any, Any]]:
     if node.id == "scalar" and _is_nothing(node):
         return []
     if node.id != "mapping" or any(key.id != "scalar" for key, _ in node.value):
-        raise ConfigError(f"{path}, line {node.start_mark.line + 1}: expected are lines like name: n1")
+        raise ConfigError(f"{path}, line {node.start_mark.line + 1}: expected lines such as name: n1")
     return list(node.value)
 
 
@@ -256,7 +258,7 @@ def _values(key: Any, node: Any, path: Path) -> list[str]:
     nodes = node.value if node.id == "sequence" else [node]
     if any(one.id != "scalar" for one in nodes):
         raise ConfigError(
-            f"{path}, line {node.start_mark.line + 1}: {key.value}: is a section; allowed is a value, or a list of some"
+            f"{path}, line {node.start_mark.line + 1}: {key.value}: is a section; allowed: a value, or a list of values"
         )
     return [one.value for one in nodes if not _is_nothing(one)]
 

@@ -141,7 +141,7 @@ def with_reachable_host(config: ServerConfig) -> ServerConfig:
         ("--initial-advertise-peer-urls", found.peer_urls, config.peer_urls),
     ):
         if told != given:
-            log.info("others are told %s, not %s; %s changes that", ",".join(told), ",".join(given), flag_name)
+            log.info("advertising %s instead of %s; set %s to change this", ",".join(told), ",".join(given), flag_name)
     return found
 
 

@@ -115,7 +115,7 @@ async def _run_until(
     await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
     if voting is not None:
         voting.cancel()
-    systemd.tell("STOPPING=1", "STATUS=stops")
+    systemd.tell("STOPPING=1", "STATUS=stopping")
     log.info("stopping%s", ": handing leadership over" if signalled.is_set() else "")
     await server.stop()
     for task in waiting:

@@ -72,7 +72,7 @@ class Systemd:
 
         def extend() -> None:
             for _ in range(round(READ_DATA_S_MAX / self._extend_every_s)):
-                self.tell(_EXTEND, "STATUS=reads its data")
+                self.tell(_EXTEND, "STATUS=reading its data")
                 if ended.wait(self._extend_every_s):
                     return
 

@@ -194,7 +194,7 @@ class AutoCompaction:
         try:
             await self._compact(target)
         except Compacted:
-            log.debug("revision %d was compacted by somebody else", target)
+            log.debug("revision %d is already compacted", target)
         except RequestError as error:  # If a compaction fails, the next check repeats it.
             log.info("history before revision %d could not be compacted yet: %s", target, error)
             return

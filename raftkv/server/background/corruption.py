@@ -115,7 +115,7 @@ class CorruptionCheck:
         findings = {member: found for member, found in zip(members, answers, strict=True) if found is not None}
         found = suspects(findings, len(members))
         for member in sorted(found):
-            log.critical("the data of %s are not those of the others", self._node.name_of(member))
+            log.critical("the data of %s differs from that of the other members", self._node.name_of(member))
             request = rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, memberID=member, alarm=rpc_pb2.CORRUPT)
             command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
             await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))

@@ -71,5 +71,5 @@ async def _wait_for_leader(node: Node, unreachable: Callable[[], Mapping[Any, st
         except TimeoutError:
             missing = "; ".join(f"{peer}: {why}" for peer, why in unreachable().items())
             log.warning(
-                "waiting for a leader; cannot reach %s", missing or "nobody is missing: an election is under way"
+                "waiting for a leader; %s", f"cannot reach {missing}" if missing else "an election is in progress"
             )

@@ -74,7 +74,7 @@ class SpaceAlarm:
         node_id, in_use = self._node.raft.node_id, self._in_use()
         own = next((one for one in self._alarms() if (one.kind, one.member) == (rpc_pb2.NOSPACE, node_id)), None)
         if own is None and in_use > self._quota_bytes:
-            log.warning("the database is beyond its quota: %d of %d bytes", in_use, self._quota_bytes)
+            log.warning("the database exceeds its quota: %d of %d bytes", in_use, self._quota_bytes)
             yield rpc_pb2.AlarmRequest(action=ACTIVATE, memberID=node_id, alarm=rpc_pb2.NOSPACE)
         if own is not None and own.by_itself and in_use < CLEAR_AT * self._quota_bytes:
             log.info("the database is below its quota again: %d of %d bytes", in_use, self._quota_bytes)
@@ -91,7 +91,9 @@ class SpaceAlarm:
         for one in self._alarms():
             is_abandoned = one.member not in members or (one.kind == rpc_pb2.NOSPACE and self._is_lost(one.member))
             if one.by_itself and is_abandoned:
-                log.info("clears the alarm of %s, which is gone", self._node.name_of(one.member))
+                log.info(
+                    "clearing the alarm of %s, which was removed or is unreachable", self._node.name_of(one.member)
+                )
                 yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=one.member, alarm=one.message().alarm)
 
     def _is_lost(self, member: NodeId) -> bool:

@@ -66,7 +66,7 @@ class ClusterVersion:
         while not self._node.stopped.done():
             present = self._present()
             if present != before:
-                log.info("the cluster is at version %d: every member knows it", present)
+                log.info("cluster version raised to %d, which all members support", present)
                 before = present
             if present >= CLUSTER_VERSION:
                 return

@@ -65,8 +65,8 @@ def _warn_of_open_urls(config: ServerConfig) -> None:
         return
     for url in config.listen_client_urls + config.listen_client_http_urls:
         if not is_tls(url) and not is_unix(url):
-            unasked = ", and no client's certificate is asked for" if tls.wants_client_certificates else ""
-            log.warning("%s is served without TLS%s; https:// is what switches it on", url, unasked)
+            unasked = ", and client certificates are not checked" if tls.wants_client_certificates else ""
+            log.warning("%s is served without TLS%s; https:// enables it", url, unasked)
 
 
 def _self_signed_pair(data_dir: Path, *, hosts: Collection[str], years: int, for_peers: bool = False) -> ServerPair:
@@ -86,5 +86,5 @@ def _self_signed_pair(data_dir: Path, *, hosts: Collection[str], years: int, for
         made.write(pair.certificate, pair.key)
     except OSError as error:
         raise ConfigError(f"{flag}: cannot write to {directory}: {error.strerror}") from None
-    log.info("made a certificate for the %ss' port, valid for %d years: %s", kind, years, pair.certificate)
+    log.info("created a self-signed certificate for the %s port, valid for %d years: %s", kind, years, pair.certificate)
     return pair

@@ -43,7 +43,7 @@ def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> s
     if is_alone or peer_hosts:  # Peers that reach each other over loopback are all on this host.
         return LOOPBACK
     raise ConfigError(
-        "--initial-advertise-peer-urls: this machine has no address but loopback; expected is the one at which peers reach it"
+        "--initial-advertise-peer-urls: this host has only a loopback address; allowed: the address at which peers reach it"
     )
 
 
@@ -61,7 +61,8 @@ def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> Se
         return config
     found = replace(config, reachable_host=hosts[0])
     log.info(
-        "this member has moved since --initial-cluster was written: clients are told %s", ", ".join(found.client_urls)
+        "this member has moved since --initial-cluster was written: advertising %s to clients",
+        ", ".join(found.client_urls),
     )
     return found
 

@@ -209,20 +209,20 @@ def test_flags_and_variables_beside_a_configuration_file_are_reported_as_ignored
     assert [(one.name, one.value) for one in words.given] == [("--name", "n1")]
     assert words.notes == [
         f"{path}, line 2: naem is unknown, and has no effect; did you mean name?",
-        f"{path} counts alone, as in etcd: nobody looked at --max-txn-ops, $ETCD_DATA_DIR",
+        f"{path} replaces all other flags and variables, as in etcd; ignored: --max-txn-ops, $ETCD_DATA_DIR",
     ]
 
 
 @pytest.mark.parametrize(
     ("data", "expected"),
     [
-        (b"name: n1\nname: n2\n", ", line 2: name: stands in line 1 too"),
+        (b"name: n1\nname: n2\n", ", line 2: name: is already set in line 1"),
         (b"name: n1\n- x\n", ", line 2: "),
-        (b"name: {a: b}\n", ", line 1: name: is a section; allowed is a value, or a list of some"),
-        (b"just words\n", ", line 1: expected are lines like name: n1"),
+        (b"name: {a: b}\n", ", line 1: name: is a section; allowed: a value, or a list of values"),
+        (b"just words\n", ", line 1: expected lines such as name: n1"),
         (b"name: [n1\n", ", line 2: "),
-        (b" \n", ": is empty; expected are lines like name: n1"),
-        (b"name: caf\xe9\n", ": is no text in UTF-8; save it as UTF-8"),
+        (b" \n", ": is empty; expected lines such as name: n1"),
+        (b"name: caf\xe9\n", ": is not valid UTF-8; save it as UTF-8"),
         (b"name: \x07\n", "unacceptable character"),
     ],
 )

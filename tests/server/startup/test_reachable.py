@@ -103,10 +103,10 @@ def test_initial_cluster_decides_the_address_of_a_node_that_listens_everywhere()
 
 
 def test_a_wildcard_address_of_another_member_is_refused() -> None:
-    with pytest.raises(ConfigError, match=r"^--initial-cluster: n2 at http:.*: nobody can dial that"):
+    with pytest.raises(ConfigError, match=r"^--initial-cluster: n2 at http:.*: is a wildcard address"):
         ServerConfig(name="n1", listen_peer_urls=THREE["n1"], initial_cluster={**THREE, "n2": ANY_PEER})
 
 
 def test_a_joining_node_without_a_reachable_address_is_refused() -> None:
-    with pytest.raises(ConfigError, match="--initial-advertise-peer-urls: this machine has no address but loopback"):
+    with pytest.raises(ConfigError, match="--initial-advertise-peer-urls: this host has only a loopback address"):
         told([], listen_peer_urls=ANY_PEER, initial_cluster_state="existing")
