@@ -32,11 +32,7 @@ from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Run the command in `argv`, and exit with its exit code. Never returns.
-
-    Args:
-        argv: command-line arguments without the program's name; by default, the arguments of this process.
-    """
+    """Run the command in `argv`, by default this process's arguments, and exit with its exit code."""
     arguments = sys.argv[1:] if argv is None else list(argv)
     # The process receives SIGBUS if the disk cannot read a page of the memory-mapped database. With `faulthandler`, the
     # process prints the name of a fatal signal before it ends.

@@ -67,8 +67,7 @@ cert = LazyGroup(
 def create(ctx: click.Context, members: tuple[str, ...], clients: tuple[str, ...]) -> None:
     """Create certificates for members and clients, and a CA if there is none.
 
-    For each member and each client, the command creates a directory with the certificates and keys that this member or
-    client needs. Copy each directory to the host of its member or client.
+    Each member and client gets a directory with its certificates and keys. Copy it to that host.
     """
     from raftkv.cli.certificate_directory import AUTHORITY
 
@@ -99,8 +98,8 @@ MEMBER_FLAGS = """  --cert-file=node.pem --key-file=node.key --trusted-ca-file=c
 
 @cert.subcommand("renew", "Renew all certificates.", examples=RENEW_EXAMPLES, shared_options=VALID_FOR, extra="server")
 def renew(ctx: click.Context) -> None:
-    """Renew all certificates. A renewed certificate is valid for the same names as before. Copy the new files to the
-    members' hosts, where the members reload them without a restart.
+    """Renew all certificates, for the same names. Copy the new files to the members, which reload them without a
+    restart.
     """
     files = _directory(ctx)
     click.echo(f"Renewed: {', '.join(files.renew())}. Copy the files in {files.path} to their hosts")

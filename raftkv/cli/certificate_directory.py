@@ -6,8 +6,7 @@
     ├─ n1/          ca.pem, node.pem, node.key, peer-ca.pem, peer.pem, peer.key     files for member n1
     └─ root/        ca.pem, client.pem, client.key                                  files for client root
 
-While a CA is being replaced, both the old and the new CA are trusted. During the replacement of a CA, the files
-`ca.pem` and `peer-ca.pem` contain the certificates of the new and the old CA, in this order.
+While a CA is being replaced, `ca.pem` and `peer-ca.pem` contain the new and the old CA, in this order.
 """
 
 from __future__ import annotations
@@ -33,30 +32,22 @@ LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 @dataclass(frozen=True, slots=True)
 class CertificateDirectory:
-    """The files of a cluster's CAs and certificates. `valid_for` is the validity period of new certificates, but not of
-    new CAs.
-    """
+    """The files of a cluster's CAs and certificates. `valid_for` applies to new certificates, but not to CAs."""
 
     path: Path
     valid_for: timedelta = timedelta(days=365)
 
     def add_member(self, name: str, hosts: Collection[str]) -> None:
-        """Issue the certificates of a member, which are valid for the given host names and addresses. Existing
-        certificates of the member are replaced.
-        """
+        """Issue or replace the certificates of a member, for the given host names and addresses."""
         for kind in ("node", "peer"):
             self._issue(name, kind, [*hosts, *(host for host in LOCAL_HOSTS if host not in hosts)])
 
     def add_client(self, name: str) -> None:
-        """Issue the certificate of a client. On a server with `--client-cert-auth`, a client with this certificate is
-        logged in as the user `name`.
-        """
+        """Issue a client's certificate, which logs it in as the user `name` at servers with `--client-cert-auth`."""
         self._issue(name, "client", ())
 
     def renew(self) -> list[str]:
-        """Replace every certificate by a new one with the same names, signed by the newest CA. Returns the names of the
-        members and clients whose certificates were renewed.
-        """
+        """Issue every certificate again, signed by the newest CA. Returns the names of their members and clients."""
         self._trusted("ca")
         owners = set()
         for file, certificate in self._certificates():
@@ -65,9 +56,7 @@ class CertificateDirectory:
         return sorted(owners)
 
     def replace_authorities(self) -> None:
-        """Create new CAs, which are trusted in addition to the old ones. The existing certificates of members and
-        clients do not change.
-        """
+        """Create new CAs, which are trusted beside the old ones. Other certificates do not change."""
         for name in set(AUTHORITY_OF.values()):
             # Keep all CAs until `forget_old_authorities`, because the certificates might still be signed by the oldest
             # one if this method is called again before `renew`.

@@ -1,6 +1,4 @@
-"""`raftkv cluster-size`: shows or sets how many voting members the cluster keeps, and when a spare member replaces a
-voter that does not answer.
-"""
+"""`raftkv cluster-size`: shows or sets the number of voters, and when a spare replaces a lost one."""
 
 from __future__ import annotations
 

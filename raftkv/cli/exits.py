@@ -38,9 +38,7 @@ class Failure(click.ClickException):
 
 
 class AlreadyReported(Exception):
-    """Ends the command with exit code 1 and without a message. The code that raises this exception has already written
-    the error to stderr.
-    """
+    """Ends the command with exit code 1 after the error has been written to stderr."""
 
 
 def bad_arguments(message: str) -> Failure:

@@ -1,5 +1,4 @@
-"""Formats and parses values like Go: quoted strings, durations, sizes, integers. The functions are pure, and produce
-the same output as etcdctl.
+"""Formats and parses values like Go, and so like etcdctl: quoted strings, durations, sizes, integers.
 
 Source: strconv.Quote/Unquote/ParseInt, time.Duration.String, dustin/go-humanize.
 """
@@ -37,9 +36,7 @@ _ESCAPE = re.compile(r'\\(?:([abfnrtv\\"])|x([0-9a-fA-F]{2})|([0-7]{3})|u([0-9a-
 
 
 def quote(data: bytes) -> bytes:
-    r"""Format bytes as a quoted string, like `%q` in Go. Bytes that are not valid UTF-8 are written as escapes such as
-    `\xff`.
-    """
+    r"""Quote bytes like `%q` in Go. Invalid UTF-8 becomes escapes such as `\xff`."""
     text = data.decode("utf-8", "surrogateescape")
     return ('"' + "".join(_quote_char(char) for char in text) + '"').encode()
 
@@ -145,9 +142,7 @@ def _decimal(number: int, unit: int) -> str:
 
 
 def human_size(size_bytes: int) -> str:
-    """Format a size with a unit based on powers of 1000, such as `33 kB`. Numbers below ten have one decimal place,
-    such as `1.2 MB`.
-    """
+    """Format a size in powers of 1000, such as `33 kB`, with one decimal place below ten: `1.2 MB`."""
     if size_bytes < 10:
         return f"{size_bytes} B"
     exponent = (len(str(size_bytes)) - 1) // 3

@@ -46,9 +46,7 @@ def history(settings: Settings, arguments: tuple[str, ...]) -> None:
 @command("revert", examples=REVERT_EXAMPLES)
 @takes("KEY REVISION", "revert command needs two arguments, a key and a revision")
 def revert(ctx: click.Context, settings: Settings, arguments: tuple[str, ...]) -> None:
-    """Restore the value that a key had at a revision. If the key still exists, it keeps its lease. A deleted key is
-    restored without a lease.
-    """
+    """Restore the value that a key had at a revision. An existing key keeps its lease; a deleted one gets none."""
     key = os.fsencode(arguments[0])
     revision = Integer(minimum=1, what="a revision").convert(arguments[1], ctx.command.params[0], ctx)
     with caller_of(settings) as caller:

@@ -1,9 +1,7 @@
 """Click classes that import a command only when it is used, accept global flags anywhere, and show examples in --help.
 
-As in etcdctl, a global flag can be given before or after the subcommand (`raftkv -w json get k`, `raftkv get k -w
-json`), and a boolean flag can have a value (`--prefix=true`). The library click accepts neither `--flag=true` nor a
-global flag after the subcommand. The classes in this module therefore handle the global flags, and rewrite
-`--flag=true` to `--flag`.
+As in etcdctl, a global flag can stand before or after the subcommand (`raftkv -w json get k`, `raftkv get k -w json`),
+and a boolean flag can have a value (`--prefix=true`). Click itself accepts neither.
 """
 
 from __future__ import annotations
@@ -49,9 +47,7 @@ class Lazy:
 
 
 class _Shared(click.Command):
-    """Base class of CliCommand and LazyGroup. Accepts the global options and `--flag=value`, and adds examples and a
-    separate list of global options to --help.
-    """
+    """Base of CliCommand and LazyGroup: accepts global options and `--flag=value`, and adds examples to --help."""
 
     examples: str = ""
     shared_options: Sequence[click.Option] = ()

@@ -120,9 +120,7 @@ cli = LazyGroup(
 
 
 def run(arguments: Sequence[str], obj: object = None) -> int:
-    """Run one command line, and return its exit code. An error is printed as one line on stderr. `obj` is passed to
-    the command in click's context.
-    """
+    """Run one command line with `obj` in click's context, and return its exit code. An error is one line on stderr."""
     words = list(arguments)
     if words[:1] == ["help"]:  # As in etcdctl, `help get` means `get --help`.
         words = [*words[1:], "--help"]

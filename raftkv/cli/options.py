@@ -1,8 +1,7 @@
-"""Global flags of all commands, types of flag values, and the class `Settings` with the values of the global flags.
+"""Global flags, the types of flag values, and `Settings`.
 
-A global flag can be given before or after the subcommand, or as an environment variable. `--write-out` takes precedence
-over `$RAFTKV_WRITE_OUT`, which takes precedence over `$ETCDCTL_WRITE_OUT`. If a global flag is given before and after
-the subcommand, the value after the subcommand is used.
+A flag after the subcommand takes precedence over one before it, then over `$RAFTKV_WRITE_OUT`, then over
+`$ETCDCTL_WRITE_OUT`; likewise for all global flags.
 """
 
 from __future__ import annotations
@@ -28,9 +27,7 @@ _META = "raftkv.cli.globals"  # Key in click's `ctx.meta` under which the global
 
 
 class Duration(click.ParamType):  # type: ignore[type-arg]  # Not generic in older clicks.
-    """Type of flags with a duration such as `5s`, which is converted to seconds. The duration must be greater than
-    zero, unless `zero` is set.
-    """
+    """A duration such as `5s`, converted to seconds. It must be above zero, unless `zero` is set."""
 
     name = "duration"
 
@@ -84,9 +81,7 @@ class Integer(click.ParamType):  # type: ignore[type-arg]
 
 
 class OneOf(click.ParamType):  # type: ignore[type-arg]
-    """Type of flags that accept one of several words. With `any_case`, the flag also accepts the words in lower case,
-    and an empty value, which stands for the default.
-    """
+    """One of several words. `any_case` also accepts lower case, and an empty value for the default."""
 
     name = "word"
 
@@ -108,9 +103,7 @@ class OneOf(click.ParamType):  # type: ignore[type-arg]
 
 
 class Endpoints(click.ParamType):  # type: ignore[type-arg]
-    """Type of the flag --endpoints: a list such as `HOST:PORT,HOST:PORT`, in which each endpoint may begin with http://
-    or https://.
-    """
+    """A list such as `HOST:PORT,HOST:PORT`, in which each endpoint may begin with http:// or https://."""
 
     name = "endpoints"
 
@@ -129,9 +122,7 @@ class Endpoints(click.ParamType):  # type: ignore[type-arg]
 
 
 class Flag(click.Option):
-    """A boolean flag with a second, hidden name that begins with `--no-` and means false. `lazy.spell_out_flags`
-    rewrites `--flag=false` to `--no-flag`.
-    """
+    """A boolean flag with the hidden name `--no-flag`, to which `lazy.spell_out_flags` rewrites `--flag=false`."""
 
     def __init__(self, param_decls: Sequence[str], **settings: Any) -> None:
         both = [name if not name.startswith("--") else f"{name}/--no-{name[2:]}" for name in param_decls]
@@ -147,9 +138,7 @@ def flag(*names: str, **settings: Any) -> Callable[[Callable[..., None]], Callab
 
 
 def _remember(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    """Store the value of a global flag. If the flag is given before and after the subcommand, the value after the
-    subcommand is used.
-    """
+    """Store the value of a global flag. One after the subcommand replaces one before it."""
     assert param.name is not None
     if value is not None and value != ():
         given = ctx.meta.setdefault(_META, {})
@@ -159,9 +148,7 @@ def _remember(ctx: click.Context, param: click.Parameter, value: Any) -> None:
 
 
 def shared_option(*names: str, **settings: Any) -> click.Option:
-    """Create an option that can be given to a command group and to each of its subcommands. Commands read the value of
-    a shared option with the function `given`.
-    """
+    """Create an option for a command group and each of its subcommands, which read it with `given`."""
     return click.Option(names, expose_value=False, callback=_remember, **settings)
 
 
@@ -311,16 +298,12 @@ def wants_json(settings: Settings) -> bool:
 
 
 def password_of(ctx: click.Context, user: str, password: str, prefix: str = "--") -> str:
-    """Return the password of a user. If no password was given, the user is asked for it on the terminal.
+    """Return `password`, or ask for it on the terminal if `user` is a name without `:PASSWORD`.
 
-    Args:
-        ctx: click's context of the command.
-        user: `NAME` or `NAME:PASSWORD`; empty: no login.
-        password: value of the password flag; empty if it is not given.
-        prefix: common beginning of the names of the user flag and the password flag, such as `--from-`.
+    `prefix` begins the names of both flags in messages, such as `--from-`.
 
     Raises:
-        click.UsageError: no password was given, and there is no terminal on which to ask for it.
+        click.UsageError: there is no terminal.
     """
     if not user or ":" in user or password:
         return password

@@ -14,25 +14,18 @@ DEFAULT_TTL_S = 60
 """TTL of the lease, in seconds, if the user gives no positive TTL. etcd's client has the same default."""
 
 AGAIN_S = 1.0
-"""Time after a signal, in seconds, during which further signals are ignored. Python sometimes drops an exception that a
-signal handler raises during garbage collection. The user must then send the signal again, so `AGAIN_S` must be short.
+"""Further signals are ignored for this long. It must be short: Python sometimes drops an exception that a signal
+handler raises during garbage collection, and the user then has to send the signal again.
 """
 
 
 class Interrupted(BaseException):
-    """Raised when SIGINT or SIGTERM arrives. `Interrupted` is not a subclass of `Exception`, so that `except Exception`
-    does not catch it.
-    """
+    """SIGINT or SIGTERM has arrived. `except Exception` does not catch this."""
 
 
 @contextmanager
 def interruptible() -> Iterator[None]:
-    """Raise `Interrupted` on SIGINT and SIGTERM. A second signal can interrupt the cleanup only if it arrives more than
-    `AGAIN_S` seconds after the first one.
-
-    Raises:
-        Interrupted: a signal has arrived.
-    """
+    """Raise `Interrupted` on SIGINT and SIGTERM. A second signal interrupts the cleanup only after `AGAIN_S`."""
     raised = -math.inf
 
     def interrupt(_number: int, _frame: Any) -> None:
@@ -47,9 +40,7 @@ def interruptible() -> Iterator[None]:
 
 @contextmanager
 def undisturbed() -> Iterator[None]:
-    """Ignore SIGINT and SIGTERM in this process while a child command runs. The child command does not ignore SIGINT
-    and SIGTERM, because a child process does not inherit signal handlers.
-    """
+    """Ignore SIGINT and SIGTERM while a child command runs. It still gets them, because handlers are not inherited."""
     with _handled_by(lambda _number, _frame: None):
         yield
 

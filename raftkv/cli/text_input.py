@@ -18,9 +18,7 @@ _ENCODINGS = (  # UTF-32 comes first, because its byte-order mark begins with th
 
 
 def encoding_of(beginning: bytes) -> str:
-    """Detect the encoding of a text by its byte-order mark. Without a byte-order mark, a zero byte beside the first
-    letter shows that the encoding is UTF-16.
-    """
+    """Detect an encoding by its byte-order mark. Without one, a zero byte beside the first letter means UTF-16."""
     for mark, name in _ENCODINGS:
         if beginning.startswith(mark):
             return name

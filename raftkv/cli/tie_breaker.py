@@ -1,6 +1,4 @@
-"""`raftkv tie-breaker show|set|remove`: manages the tie-breaker record, which is outside the cluster and lets half of
-the members continue alone.
-"""
+"""`raftkv tie-breaker show|set|remove`: manages the external record that lets half of the members continue alone."""
 
 from __future__ import annotations
 
@@ -36,8 +34,7 @@ tie_breaker = LazyGroup(
 )
 @takes("", "tie-breaker show needs no argument")
 def show(ctx: click.Context, settings: Settings) -> None:
-    """Show the URL and the content of the tie-breaker record, and which members can read it. Also show which members could
-    take over if half of the members failed.
+    """Show the tie-breaker record, which members can read it, and which could take over if half of them failed.
 
     The exit code is 1 if there is no record, if a member cannot read it, or if it has a later term than the cluster.
     """

@@ -1,13 +1,8 @@
-"""A gRPC client connection to one server, for code without an event loop, such as raftkv's commands.
-
-Importing this module takes less time than importing asyncio or grpcio. raftkv's asynchronous client uses the same code
-for HTTP/2 (`raftkv.net.http2`), TLS (`raftkv.net.client_tls`) and endpoints (`raftkv.net.endpoints`).
+"""A gRPC connection to one server, for code without an event loop. It imports faster than asyncio or grpcio.
 
     Channel ──► Call, Call, …        usually one call at a time
 
-If several calls are open, reading from one call also processes the received data of the other calls.
-
-Only one thread at a time may use a channel.
+Reading from one call also processes the data of the others. Only one thread at a time may use a channel.
 """
 
 from __future__ import annotations
@@ -43,9 +38,7 @@ if TYPE_CHECKING:
 MESSAGE_BYTES_MAX: Final = 2**32
 PIECE_BYTES: Final = 1 << 18
 PING_AFTER_S: Final = 6.0
-"""Minimum time without received data before the client sends a ping, in seconds. etcd disconnects clients that ping it
-more often than every five seconds.
-"""
+"""Minimum silence before a ping. etcd disconnects clients that ping more often than every five seconds."""
 NO_ANSWER: Final = "no answer in time"
 _ADDRESS: Final = re.compile(r"[0-9.]+|.*:.*")
 
@@ -53,11 +46,7 @@ Metadata = Sequence[tuple[str, str]]
 
 
 class Call(Stream):
-    """One gRPC call.
-
-    Attributes:
-        end: status with which the call ended, or None while the call is in progress.
-    """
+    """One gRPC call. `end` is its status, or None while it is in progress."""
 
     __slots__ = ("_channel", "_messages", "_read", "_untaken_bytes", "end")
 
@@ -146,12 +135,7 @@ class Call(Stream):
 
 
 class Channel:
-    """One connection. If the connection fails, the channel cannot be used any more, and the caller must create a new
-    one.
-
-    Attributes:
-        trouble: the reason why the connection ended, as text.
-    """
+    """One connection. After it has failed, `trouble` has the reason, and the caller must create a new channel."""
 
     def __init__(
         self,
@@ -202,9 +186,7 @@ class Channel:
 
     @property
     def is_open(self) -> bool:
-        """Whether a new call can begin on this connection. This property first processes all received data, which might
-        close the connection.
-        """
+        """Whether a new call can begin. First processes all received data, which might close the connection."""
         while self._is_open and self.exchange(0.0):
             pass
         return self._is_open and self._carrier.may_ask
@@ -221,8 +203,7 @@ class Channel:
     ) -> bytes:
         """Make a call with one request and one response.
 
-        If `is_stream` is set, the server can send several responses, which are returned as one byte string. Protobuf
-        parses several concatenated messages as one merged message.
+        With `is_stream`, several responses are concatenated, which protobuf parses as one merged message.
 
         Raises:
             CallEnded: the call failed, or ended without a response.
@@ -332,9 +313,7 @@ class Channel:
 def _connected(
     target: Target, tls: ClientTls | None, deadline: float
 ) -> tuple[socket.socket, tuple[type[Exception], ...]]:
-    """Return a connected, non-blocking socket, which uses TLS if the endpoint does. The second result contains the
-    exceptions that the socket raises when an operation would block.
-    """
+    """Return a connected, non-blocking socket, with TLS if needed, and the exceptions that mean it would block."""
     if not target.is_secure:
         connection = _plain_socket(target, deadline)
         connection.settimeout(0)
@@ -357,9 +336,7 @@ def _connected(
 
 
 def _plain_socket(target: Target, deadline: float) -> socket.socket:
-    """Return a connected socket. If the host has several addresses, try one after the other until a connection
-    succeeds.
-    """
+    """Return a connected socket. The addresses of a host are tried in turn."""
     if target.path:
         return _connect_to(socket.AF_UNIX, target.path, deadline)
     found = _resolved(target, deadline)
@@ -388,9 +365,7 @@ def _connect_to(family: int, address: Any, deadline: float) -> socket.socket:
 
 
 def _resolved(target: Target, deadline: float) -> list[tuple[int, Any]]:
-    """Look up a host name, and return its addresses with their address families. The lookup runs in a thread, because
-    the system's resolver has no timeout.
-    """
+    """Return a host's addresses with their families. The lookup runs in a thread, because it has no timeout."""
     found: list[tuple[int, Any]] = []
     errors: list[Exception] = []
 
@@ -415,7 +390,5 @@ def _resolved(target: Target, deadline: float) -> list[tuple[int, Any]]:
 
 
 def _left_s(deadline: float) -> float:
-    """Return the seconds until a deadline, for use as a socket's timeout. The result is never 0, because a timeout of 0
-    makes a socket non-blocking.
-    """
+    """Return the seconds until a deadline, but never 0, which would make a socket non-blocking."""
     return max(0.001, deadline - time.monotonic())

@@ -1,6 +1,4 @@
-"""`raftkv doctor`: finds problems that would turn the next failure into an outage, and checks whether the cluster can
-continue without a given member.
-"""
+"""`raftkv doctor`: finds problems that would turn the next failure into an outage, or checks if a member may stop."""
 
 from __future__ import annotations
 
@@ -22,9 +20,7 @@ if TYPE_CHECKING:
     from raftkv.diagnosis.doctor.quorum import StopVerdict
 
 CANNOT_TELL = Exit.USAGE
-"""Exit code of `raftkv doctor` if no member answers, if --may-stop has no result, or if there is a finding of the
-highest severity.
-"""
+"""Exit code if no member answers or --may-stop has no result. A critical finding has the same."""
 ASK_AGAIN_S = 1.0
 
 EXAMPLES = """
@@ -101,8 +97,7 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
 
 
 def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, StopVerdict]:
-    """Return whether the cluster can continue without a member. If the cluster cannot continue without the member now,
-    but might be able to later, the check is repeated for up to `wait_s` seconds.
+    """Return whether the cluster can continue without a member. Asks again for up to `wait_s` if waiting might help.
 
     Raises:
         Failure: the members do not answer, or no member has this name.

@@ -1,6 +1,4 @@
-"""`raftkv top`: shows the cluster in a terminal, updated every second: leader, failure tolerance, rates, risks, last
-failovers.
-"""
+"""`raftkv top`: a live view in the terminal: leader, failure tolerance, rates, risks, last failovers."""
 
 from __future__ import annotations
 
@@ -69,9 +67,7 @@ def _no_key_within(seconds: float) -> bytes:
 
 @contextlib.contextmanager
 def _keys() -> Iterator[Callable[[float], bytes]]:
-    """Return a function that waits for a key press, and returns the key. The argument of the function is the longest
-    time to wait, in seconds. While `raftkv top` is running, the terminal does not show typed text.
-    """
+    """Yield a function that waits some seconds for a key, and returns it. Meanwhile, typed text is not shown."""
     if not sys.stdin.isatty():
         yield _no_key_within
         return
@@ -93,9 +89,7 @@ def _keys() -> Iterator[Callable[[float], bytes]]:
 
 
 def _look(screen: Screen, reports: Reports) -> RenderableType:
-    """Return the current state of the cluster. If no member answers, return the last known state together with the
-    error.
-    """
+    """Return the current state of the cluster, or the last known one with the error if no member answers."""
     try:
         screen.add(reports.ask())
         if screen.has_news:

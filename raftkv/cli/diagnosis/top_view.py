@@ -66,9 +66,7 @@ class Screen:
         self._failovers = failovers(merge(records))[-FAILOVERS_SHOWN:]
 
     def draw(self, trouble: str = "") -> RenderableType:
-        """Return the content of the screen. If no member answers, `trouble` contains the error, and the screen shows
-        the last known state.
-        """
+        """Return the screen with the last known state. `trouble` is the error if no member answers."""
         parts: list[RenderableType] = [self._headline(trouble), Text(), self._members(), Text(), self._bars()]
         if change := self._now["next_change"]:
             parts.append(Text(change, style="bold yellow"))
@@ -153,9 +151,7 @@ class Screen:
             yield Text.assemble("last drill ", verdict, f" {age} ago: {outage}")
 
     def _write_rate(self, member: Mapping[str, Any]) -> float:
-        """Return how many puts and deletes per second a member has applied. Every member applies all writes of the
-        cluster.
-        """
+        """Return the puts and deletes per second of a member, which applies all writes of the cluster."""
         return self._rate(member, "puts") + self._rate(member, "deletes")
 
     def _rate(self, member: Mapping[str, Any], name: str) -> float:

@@ -37,9 +37,7 @@ raftkv why --data-dir n1.raftkv --data-dir n2.raftkv      read the records from 
 
 
 class Since(click.ParamType):  # type: ignore[type-arg]  # Not generic in older clicks.
-    """Type of the flag --since, which is converted to seconds since 1970. The flag accepts a duration before now, a
-    date with or without a time, or a time of day. The time of day `14:02` means the most recent 14:02.
-    """
+    """A duration before now, a date with or without a time, or the most recent time of day; as seconds since 1970."""
 
     name = "since"
 
@@ -98,8 +96,8 @@ def why(
 ) -> None:
     """Explain why the leader changed: the cause, the evidence, the votes and the outage.
 
-    Every node records elections and failures with their evidence. The command merges the records of all members into
-    one timeline. The command also works while some nodes are down, and lists them.
+    Every node records elections and failures. This command merges the records into one timeline, and lists the nodes
+    that are down.
     """
     from raftkv.cli.diagnosis.why_report import Report, printer
     from raftkv.diagnosis.why.incidents import absences, failovers

@@ -1,1 +1,4 @@
-"""The commands that etcdctl has, with its syntax and output. `requests.py` converts arguments to request messages."""
+"""The commands that etcdctl has too, with its syntax, checks, output and exit codes.
+
+An invalid flag has another exit code. docs/etcd-compatibility.md lists all differences.
+"""

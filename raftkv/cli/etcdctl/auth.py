@@ -1,7 +1,4 @@
-"""`raftkv auth enable|disable|status`: turns authentication on or off, or shows whether it is on.
-
-`raftkv auth` has the same syntax and output as `etcdctl auth`.
-"""
+"""`raftkv auth enable|disable|status`: turns authentication on or off, or shows whether it is on."""
 
 from __future__ import annotations
 
@@ -27,9 +24,7 @@ auth = LazyGroup(
 @auth.subcommand("enable", "Require a login for every request.", examples="raftkv auth enable\n")
 @takes("", "auth enable command does not accept any arguments")
 def enable(settings: Settings) -> None:
-    """Require a login for every request. Create the user `root` before you run this command. If necessary, this command
-    grants the role `root` to the user `root`.
-    """
+    """Require a login for every request. Create the user `root` first; it gets the role `root` if necessary."""
     from raftkv.cli.printers.users import answer_printer
     from raftkv.errors import ROLE_EXISTS, ROOT_ROLE_NOT_FOUND, RequestError
 
@@ -61,9 +56,7 @@ def disable(settings: Settings) -> None:
 @auth.subcommand("status", "Show whether authentication is enabled.", examples="raftkv auth status\n")
 @takes("", "auth status command does not accept any arguments")
 def status(settings: Settings) -> None:
-    """Show whether authentication is enabled, and the auth revision, which increases with every change to users and
-    roles.
-    """
+    """Show whether authentication is enabled, and the auth revision, which counts changes to users and roles."""
     show_text(
         settings,
         paths.AUTH_STATUS,

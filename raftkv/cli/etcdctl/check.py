@@ -1,14 +1,10 @@
-"""`raftkv check perf`: tests whether the cluster is fast enough for a load of a given size. The command `raftkv check
-datascale` is in `datascale.py`.
+"""`raftkv check perf`: tests whether the cluster is fast enough for a load of a given size.
 
-During the test, 50 to 1,000 clients write for a minute at a limited total rate, with keys of 256 bytes and values of
-1,024 bytes. The cluster passes the test under the same conditions as in etcdctl: the clients reach 90 % of the limited
-rate, no put takes more than 500 ms, and the standard deviation of the latency is at most 100 ms.
+50 to 1,000 clients write for a minute at a limited total rate, with keys of 256 bytes and values of 1,024 bytes. As in
+etcdctl, the cluster passes if they reach 90 % of that rate, no put takes more than 500 ms, and the standard deviation
+of the latency is at most 100 ms.
 
-Unlike in etcdctl, all simulated clients share one connection, which sends waiting requests together as a batch.
-
-`raftkv check perf` has the same loads, limits, output and exit codes as `etcdctl check perf`, except for the exit code
-after an invalid flag. Only `raftkv check perf` has the flag `--duration`.
+Unlike in etcdctl, the clients share one connection, which sends waiting requests as a batch, and there is `--duration`.
 """
 
 from __future__ import annotations
@@ -82,9 +78,7 @@ def perf(
     auto_compact: bool,
     auto_defrag: bool,
 ) -> None:
-    """Write at a limited rate for a minute, and check the throughput and the latency. The command prints PASS if the
-    cluster is fast enough; otherwise, it prints FAIL and exits with code 1.
-    """
+    """Write at a limited rate for a minute, and check throughput and latency. Prints PASS, or FAIL with exit code 1."""
     chosen = LOADS[size_of(load)]
     times = asyncio.run(_run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag))
     lines, is_fast_enough = judgement(times, chosen)
@@ -112,9 +106,7 @@ def size_of(load: str) -> str:
 
 @dataclass(slots=True)
 class Times:
-    """The latencies of all successful puts, the number of errors, and the duration of the test. All times are in
-    seconds.
-    """
+    """The latencies of successful puts, the number of errors, and the duration of the test, in seconds."""
 
     took_s: list[float] = field(default_factory=list)
     errors: Counter[str] = field(default_factory=Counter)
@@ -162,9 +154,7 @@ async def clean_up(kv: AsyncClient, settings: Settings, prefix: bytes, auto_comp
 
 
 async def _ticks(per_s: int, duration_s: float) -> AsyncIterator[None]:
-    """Yield whenever the next put may be sent, so that at most `per_s` puts are sent per second. After a delay, the
-    missed puts are skipped instead of being sent in a burst.
-    """
+    """Yield at most `per_s` times per second. Ticks that were missed are skipped, not made up in a burst."""
     start = at = time.monotonic()
     shown = 0
     while (now := time.monotonic()) < start + duration_s:

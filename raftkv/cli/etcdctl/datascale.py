@@ -1,9 +1,6 @@
-"""`raftkv check datascale`: shows how much memory a server needs for a number of keys.
+"""`raftkv check datascale`: shows how much memory a server needs for a number of keys, as in etcd 3.7.
 
-The check writes keys of `KEY_BYTES` bytes with values of the same size. The check compares the resident memory that the
-server reports at /metrics before and after the writes.
-
-The values of --load, the output and the exit codes are the same as those of `etcdctl check datascale` in etcd 3.7.
+It writes keys and values of `KEY_BYTES` each, and compares the resident memory at /metrics before and after.
 """
 
 from __future__ import annotations
@@ -55,9 +52,7 @@ LOADS = {"s": Load(10_000, 50), "m": Load(100_000, 200), "l": Load(1_000_000, 50
 @flag("--auto-compact", help="Compact the history after the test.")
 @flag("--auto-defrag", help="Defragment all servers in --endpoints after the test.")
 def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, auto_defrag: bool) -> None:
-    """Print how much more memory the first server in --endpoints uses after 10,000 to 3,000,000 key-value pairs of 1
-    KiB were written.
-    """
+    """Write 10,000 to 3,000,000 key-value pairs of 1 KiB, and print how much more memory the first endpoint uses."""
     used_bytes = asyncio.run(_run(settings, LOADS[size_of(load)], prefix.encode(), auto_compact, auto_defrag))
     click.echo(f"PASS: Approximate system memory used : {used_bytes / 1024**2:.2f} MB.")
 

@@ -1,7 +1,5 @@
-"""`raftkv downgrade validate|enable|cancel`: exists only for scripts that were written for etcdctl. The server rejects
-every downgrade, because raftkv does not use etcd's data formats.
-
-`raftkv downgrade` has the same syntax and output as `etcdctl downgrade` in etcd 3.7.
+"""`raftkv downgrade validate|enable|cancel`: exists only for scripts that were written for etcdctl 3.7. The server
+rejects every downgrade, because raftkv does not use etcd's data formats.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""`raftkv elect`: takes part in an election until a signal arrives, or shows the leaders of an election.
-
-`raftkv elect` has the same syntax, output and exit codes as `etcdctl elect`.
-"""
+"""`raftkv elect`: takes part in an election until a signal arrives, or shows the leaders of an election."""
 
 from __future__ import annotations
 
@@ -30,8 +27,8 @@ raftkv elect -l primary                         show the current leader and all 
 @takes("NAME [PROPOSAL]", "elect takes one election name argument and an optional proposal argument")
 @flag("-l", "--listen", help="Show the leaders of the election without taking part in it.")
 def elect(settings: Settings, arguments: tuple[str, ...], listen: bool) -> None:
-    """Take part in the election NAME with the value PROPOSAL. After being elected, stay the leader until Ctrl-C. With
-    -l, show the current leader's proposal, and the proposals of all later leaders.
+    """Take part in the election NAME with the value PROPOSAL, and lead until Ctrl-C once elected. With -l, show the
+    proposals of the current leader and all later ones.
     """
     if len(arguments) == 1 and not listen:
         raise bad_arguments("no proposal argument but -l not set")

@@ -1,7 +1,6 @@
 """`raftkv endpoint status|health|hashkv`: sends a request to each server.
 
-If a server does not answer, the command writes the error to stderr, prints the answers of the other servers, and exits
-with code 1.
+If one does not answer, its error goes to stderr, the other answers are printed, and the exit code is 1.
 """
 
 from __future__ import annotations
@@ -82,9 +81,7 @@ def status(ctx: click.Context) -> None:
 )
 @takes("", "endpoint health command does not accept argument")
 def health(ctx: click.Context) -> None:
-    """Check that each server completes a linearizable read, and that no alarm is active. The exit code is 1 if a server
-    is unhealthy.
-    """
+    """Check that each server completes a linearizable read, and that no alarm is active; otherwise exit with code 1."""
     settings = endpoints_of(ctx)
 
     from raftkv.cli.printers import EndpointHealth, printer
@@ -114,9 +111,7 @@ def health(ctx: click.Context) -> None:
     "--rev", type=Integer(), default="0", help="Revision up to which the data is hashed; 0: the latest revision."
 )
 def hashkv(ctx: click.Context, rev: int) -> None:
-    """Show a hash of the keys and their history on each server. Two servers whose hashes are equal at the same revision
-    have the same data.
-    """
+    """Show a hash of the keys and their history on each server. Equal hashes at one revision mean equal data."""
     settings = endpoints_of(ctx)
 
     from raftkv.cli.printers import EndpointHash, printer
@@ -129,9 +124,7 @@ def hashkv(ctx: click.Context, rev: int) -> None:
 
 
 def _trouble_of(caller: Caller) -> str:
-    """Return why a server is unhealthy, or an empty string if the server completes a linearizable read and no alarm is
-    active.
-    """
+    """Return why a server is unhealthy, or an empty string."""
     from raftkv.pb.rpc_pb2 import AlarmType
 
     try:

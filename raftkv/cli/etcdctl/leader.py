@@ -26,9 +26,7 @@ raftkv move-leader --to n2
 raftkv move-leader 8e9e05c52164694d             the syntax of etcdctl, with a member ID
 """
 LOOK_S = 0.5
-"""Timeout, in seconds, for connecting to a member. A member does not become the leader if connecting to it takes longer
-than this timeout.
-"""
+"""Timeout for connecting to a member. One that takes longer does not become the leader."""
 
 
 @command("move-leader", examples=EXAMPLES)
@@ -64,9 +62,7 @@ def move_leader(settings: Settings, arguments: tuple[str, ...], successor: str |
 
 
 def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[EndpointStatus]:
-    """Ask the given endpoints and the client URLs of all members for their status. Returns the status of each member
-    that answers.
-    """
+    """Return the status of each member that answers at one of the given endpoints or at its client URLs."""
     from raftkv.cli.printers import EndpointStatus
 
     quick = replace(settings, dial_timeout=min(LOOK_S, settings.dial_timeout))

@@ -1,8 +1,4 @@
-"""`raftkv lease grant|revoke|timetolive|keep-alive|list`: manages leases.
-
-`raftkv lease` has the same syntax, output and exit codes as `etcdctl lease`, except for the exit code after an invalid
-flag.
-"""
+"""`raftkv lease grant|revoke|timetolive|keep-alive|list`: manages leases."""
 
 from __future__ import annotations
 
@@ -114,8 +110,7 @@ def lease_keep_alive(settings: Settings, arguments: tuple[str, ...], once: bool)
 
 
 def renewed(caller: Caller, lease_id: int, expires_at: float) -> Any:
-    """Renew a lease once, and return the response. If no server answers, the request is repeated until
-    `time.monotonic()` reaches `expires_at`.
+    """Renew a lease once, and return the response. Retries until `time.monotonic()` reaches `expires_at`.
 
     Raises:
         RequestError: the renewal was rejected, or no server answered.

@@ -1,8 +1,4 @@
-"""`raftkv lock`: holds a lock while a command runs, or until a signal arrives.
-
-`raftkv lock` has the same syntax, output and exit codes as `etcdctl lock`, except for the exit code after an invalid
-flag.
-"""
+"""`raftkv lock`: holds a lock while a command runs, or until a signal arrives."""
 
 from __future__ import annotations
 
@@ -62,13 +58,11 @@ class CommandFailed(Failure):
     help="Number of seconds after which the lock is released if its holder dies (TTL of its lease).",
 )
 def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
-    """Acquire a distributed lock, which only one client can hold at a time. Waiting clients get the lock in the order
-    of their requests.
+    """Acquire a distributed lock. Waiting clients get it in the order of their requests.
 
-    If a COMMAND is given, the lock is held while the command runs; otherwise, the lock is held until Ctrl-C. The
-    environment of COMMAND contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Write `--` before a COMMAND that has flags.
-    ETCD_LOCK_REV is a fencing token, which increases with every new holder of the lock. A system that COMMAND writes to
-    can reject requests with an older fencing token.
+    The lock is held while COMMAND runs, or else until Ctrl-C. Write `--` before a COMMAND that has flags. Its
+    environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. The latter is a fencing token: it increases with every new
+    holder, so a system that COMMAND writes to can reject requests with an older one.
     """
     from raftkv.cli.printers import printer
 

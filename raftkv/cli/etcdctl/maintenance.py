@@ -1,8 +1,4 @@
-"""`raftkv alarm list|disarm` and `raftkv defrag`: show and clear alarms, and defragment databases.
-
-`raftkv alarm` and `raftkv defrag` have the same syntax, output and exit codes as `etcdctl alarm` and `etcdctl defrag`,
-except for the exit code after an invalid flag.
-"""
+"""`raftkv alarm list|disarm` and `raftkv defrag`: show and clear alarms, and defragment databases."""
 
 from __future__ import annotations
 
@@ -68,10 +64,10 @@ def alarm_disarm(settings: Settings) -> None:
     "--data-dir", default="", metavar="DIR", help="Defragment the database in this data directory of a stopped server."
 )
 def defrag(ctx: click.Context, data_dir: str) -> None:
-    """Defragment the database of each server, one server after the other: return its free pages to the file system.
+    """Defragment the database of each server in turn: return its free pages to the file system.
 
-    A server does not answer requests while it defragments its database. A leader transfers its leadership before it
-    defragments its database. If a server does not finish within --command-timeout, the remaining servers are left out.
+    A server answers no requests meanwhile, so a leader transfers its leadership first. If a server does not finish
+    within --command-timeout, the remaining ones are left out.
     """
     if data_dir:
         from raftkv.server.startup.restoring import defragment_data_dir

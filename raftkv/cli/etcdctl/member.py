@@ -1,7 +1,4 @@
-"""`raftkv member add|remove|update|promote|list|replace`: changes or lists the members of the cluster.
-
-`raftkv member` has the same syntax, checks and output as `etcdctl member`. Only raftkv has the subcommand `replace`.
-"""
+"""`raftkv member add|remove|update|promote|list`: changes or lists the members. `replace` has a module of its own."""
 
 from __future__ import annotations
 
@@ -72,9 +69,7 @@ def member_add(settings: Settings, arguments: tuple[str, ...], peer_urls: str, l
 @member.subcommand("remove", "Remove a member from the cluster.", examples=REMOVE_EXAMPLES)
 @takes("NAME|MEMBER_ID", "member ID is not provided")
 def member_remove(settings: Settings, arguments: tuple[str, ...]) -> None:
-    """Remove a member from the cluster. If the node of the removed member is running, it stops. A removed node that is
-    not running stops after its next start.
-    """
+    """Remove a member from the cluster. Its node stops, at once or after its next start."""
     _change(settings, "member_remove", arguments[0], paths.MEMBER_REMOVE)
 
 
@@ -117,9 +112,7 @@ def member_list(settings: Settings, consistency: str) -> None:
 
 
 def _tell_next_change(settings: Settings, caller: Caller) -> None:
-    """If a spare member is about to replace a voter, print the names of both members on stderr, because the list on
-    stdout has the same columns as in etcdctl.
-    """
+    """Say if a spare is about to replace a voter. This goes to stderr, because stdout has etcdctl's columns."""
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import next_change
 

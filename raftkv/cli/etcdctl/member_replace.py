@@ -56,10 +56,10 @@ LOOK_AGAIN_S = 1.0
 def member_replace(
     settings: Settings, arguments: tuple[str, ...], name: str, peer_urls: str, wait_s: float | None
 ) -> None:
-    """Remove a member, add a new member in its place, and print the settings with which to start the new member.
+    """Replace a member by a new one, and print the settings with which to start it.
 
-    Start the new member with an empty data directory, because it cannot use the data of the old member. With --wait,
-    the new member is added as a learner, and becomes a voter as soon as it has started and caught up.
+    Start it with an empty data directory: it cannot use the old member's data. With --wait, it is added as a learner,
+    and becomes a voter as soon as it has caught up.
     """
     from raftkv.cli.printers import MemberAdded, MemberChanged, printer
 
@@ -118,8 +118,7 @@ def _called(member: rpc_pb2.Member) -> str:
 
 
 def promote_when_ready(caller: Caller, node: int, wait_s: float) -> None:
-    """Wait until a learner has caught up, and promote it to a voter. The request for the promotion is repeated while
-    the cluster has no quorum or does not respond.
+    """Promote a learner once it has caught up. Retries while the cluster has no quorum or does not respond.
 
     Raises:
         Failure: the learner was not promoted within `wait_s`.

@@ -1,10 +1,8 @@
 """`raftkv make-mirror`: copies the keys of one cluster to another, and then their changes.
 
-First, all existing keys are copied with one put each. Later changes are written in one transaction for each revision of
-the source. A revision with too many changes is split into several transactions. If a server of the source fails, the
-watch continues at another server. As with etcdctl, leases are not mirrored.
-
-`raftkv make-mirror` has the same syntax, output and exit codes as `etcdctl make-mirror`.
+Existing keys are copied with one put each, and later changes with one transaction per revision, or several if it has
+too many changes. If a server of the source fails, the watch continues at another. As with etcdctl, leases are not
+mirrored.
 """
 
 from __future__ import annotations
@@ -120,9 +118,7 @@ def make_mirror(
 
 
 def report(mirror: Mirror, over: threading.Event) -> None:
-    """Print the number of mirrored keys every `REPORT_S` seconds. Runs in a thread. The whole program exits if the
-    program that reads its output has exited.
-    """
+    """Print the number of mirrored keys every `REPORT_S`, in a thread. Ends the process if its output is closed."""
     try:
         click.echo(mirror.count)
         while not over.wait(REPORT_S):

@@ -1,5 +1,4 @@
-"""Creates the request messages for the commands `put`, `get` and `del`, and for the same operations in transactions.
-Pure functions.
+"""Creates the requests of `put`, `get` and `del`, as commands and in transactions.
 
 Source: the README of etcdctl, with the same error messages.
 """
@@ -117,19 +116,10 @@ def put_request(
     ignore_value: bool = False,
     ignore_lease: bool = False,
 ) -> PutRequest:
-    """Create the request of the command `put`.
-
-    Args:
-        arguments: the key and the value, or only the key.
-        stdin_value: text from stdin, which is the value if only a key is given without `ignore_value`, and must then
-            not be empty.
-        lease: ID of the lease to attach to the key; 0: no lease.
-        prev_kv: whether the response contains the previous key-value pair.
-        ignore_value: whether the key keeps its current value.
-        ignore_lease: whether the key keeps its current lease.
+    """Create the request of the command `put`. Without a value in `arguments` or `ignore_value`, it uses `stdin_value`.
 
     Raises:
-        Failure: arguments are missing or surplus.
+        Failure: arguments are missing or surplus, or `stdin_value` is needed and empty.
     """
     if not arguments:
         raise bad_arguments(PUT_NEEDS)

@@ -1,7 +1,4 @@
-"""`raftkv role add|delete|get|list|grant-permission|revoke-permission`: manages roles and their permissions.
-
-`raftkv role` has the same syntax and output as `etcdctl role`.
-"""
+"""`raftkv role add|delete|get|list|grant-permission|revoke-permission`: manages roles and their permissions."""
 
 from __future__ import annotations
 
@@ -71,9 +68,7 @@ def list_roles(settings: Settings) -> None:
 @flag("--prefix", help="Grant the permission for all keys with the prefix KEY.")
 @flag("--from-key", help="Grant the permission for KEY and all greater keys.")
 def grant_permission(settings: Settings, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
-    """Allow a role to read keys, to write keys, or both. If the role already has a permission for the same range, the
-    new permission replaces it.
-    """
+    """Allow a role to read keys, to write keys, or both. This replaces an earlier permission for the same range."""
     if len(arguments) < 3:
         raise bad_arguments("role grant command requires role name, permission type, and key [endkey] as its argument")
     name, kind, *keys = arguments
@@ -93,9 +88,7 @@ def grant_permission(settings: Settings, arguments: tuple[str, ...], prefix: boo
 @flag("--prefix", help="Revoke the permission for all keys with the prefix KEY.")
 @flag("--from-key", help="Revoke the permission for KEY and all greater keys.")
 def revoke_permission(settings: Settings, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
-    """Revoke the permission of a role for a key or a range. The range must be the one for which the permission was
-    granted, because a part of a range cannot be revoked.
-    """
+    """Revoke a role's permission for a key or a range, which must be exactly the one that was granted."""
     if len(arguments) < 2:
         raise bad_arguments("role revoke-permission command requires role name and key [endkey] as its argument")
     name, *keys = arguments

@@ -1,9 +1,6 @@
-"""`raftkv snapshot save|status|restore`: creates, checks and restores snapshot files. The format of snapshot files is
-described in `raftkv.state.machine.export`.
+"""`raftkv snapshot save|status|restore`: creates, checks and restores snapshot files.
 
-`raftkv snapshot` accepts all arguments of `etcdctl snapshot`, and has the same checks, output and exit codes, except
-for the exit code after an invalid flag. raftkv and etcd have different snapshot formats, so neither program can restore
-a snapshot of the other program.
+Their format (`raftkv.state.machine.export`) is not etcd's, so neither program can restore a snapshot of the other.
 """
 
 from __future__ import annotations
@@ -53,12 +50,10 @@ snapshot = LazyGroup(
     help="Save a snapshot from DIR, the data directory of a stopped server, instead of a running server.",
 )
 def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
-    """Save a snapshot of one server to FILE, and check its digest. If the command fails, it removes the incomplete
-    file.
+    """Save a snapshot of one server to FILE, and check its digest. An incomplete file is removed.
 
-    If there are several endpoints, the first one that can send a snapshot is used. Endpoints of members that know a
-    leader are tried first. With --data-dir, the snapshot is made from the files of a stopped server, including its log,
-    and has every write that this server has stored.
+    Of several endpoints, the first that can send a snapshot is used, and members with a leader come first. With
+    --data-dir, the snapshot has every write that the stopped server has stored, including its log.
     """
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete file.
     path = Path(arguments[0])
@@ -74,9 +69,7 @@ def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
 
 
 def _save_running(path: Path, settings: Settings) -> str:
-    """Save a snapshot from one of the endpoints. Returns the version of the server, or an empty string if the server
-    does not send it.
-    """
+    """Like `_download`, from the first endpoint that works."""
     if len(settings.endpoints) == 1:
         return _download(path, settings)
     refusals = []
@@ -91,9 +84,7 @@ def _save_running(path: Path, settings: Settings) -> str:
 
 
 def _staleness(settings: Settings) -> tuple[int, int]:
-    """Return a sort key for endpoints: members that know a leader, and then the other members by descending applied
-    index.
-    """
+    """Return a sort key for endpoints: members with a leader, and then the others by descending applied index."""
     try:
         status = call(settings, paths.STATUS)
     except RequestError:
@@ -102,9 +93,7 @@ def _staleness(settings: Settings) -> tuple[int, int]:
 
 
 def _download(path: Path, settings: Settings) -> str:
-    """Save a snapshot from a single endpoint. Returns the version of the server, or an empty string if the server does
-    not send it.
-    """
+    """Save a snapshot from a single endpoint. Returns the server's version, if it sends one."""
     from raftkv.client.snapshot_file import SnapshotFile, written_whole
 
     with written_whole(path) as file, closing(_pieces(settings)) as responses:
@@ -215,13 +204,12 @@ def restore(
 ) -> None:
     """Restore the snapshot FILE into the data directory of one member of a new cluster.
 
-    Run this command once for each member, with the same FILE and --initial-cluster. After the restore, start each
-    member with the same flags as in its restore command. Keys, history and revision come from the snapshot; members,
-    alarms and cluster ID are new.
+    Run this once for each member, with the same FILE and --initial-cluster, and start each with the flags of its
+    restore. Keys, history and revision come from the snapshot; members, alarms and cluster ID are new.
 
-    Clients that store revisions, such as Kubernetes, may have seen later revisions than the snapshot contains. Use both
-    --bump-revision and --mark-compacted for all members, so that clients with later revisions read all keys again. The
-    number given to --bump-revision must be larger than the number of revisions since the snapshot.
+    Clients that store revisions, such as Kubernetes, may have seen later ones than the snapshot has. To make them read
+    all keys again, give all members --mark-compacted and a --bump-revision above the number of revisions since the
+    snapshot.
     """
     settings_of(ctx)
     if bool(bump_revision) != mark_compacted:

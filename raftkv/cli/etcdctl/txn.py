@@ -1,5 +1,4 @@
-"""`raftkv txn`: reads the three parts of a transaction, which are compares, success requests and failure requests. An
-empty line ends each part of the transaction.
+"""`raftkv txn`: reads compares, success requests and failure requests, each ended by an empty line.
 
 Source: section "TXN" in the README of etcdctl, with the same error messages.
 """
@@ -179,8 +178,7 @@ def parse_compare(line: str) -> Compare:
 
 
 def parse_operation(line: str) -> RequestOp:
-    """Parse an operation of a transaction. The operations `put`, `get` and `del` have the same arguments and flags as
-    the commands with these names.
+    """Parse `put`, `get` or `del`, with the arguments and flags of these commands.
 
     Raises:
         Failure: the text is not a valid operation.

@@ -1,7 +1,4 @@
-"""`raftkv user add|delete|get|list|passwd|grant-role|revoke-role`: manages users and their roles.
-
-`raftkv user` has the same syntax and output as `etcdctl user`.
-"""
+"""`raftkv user add|delete|get|list|passwd|grant-role|revoke-role`: manages users and their roles."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""`raftkv watch`: prints changes of keys as they happen, or runs a command for each change. With -i, the command reads
-watches from stdin.
-
-`raftkv watch` has the same syntax, output and exit codes as `etcdctl watch`, except for the exit code after an invalid
-flag.
-"""
+"""`raftkv watch`: prints changes of keys, or runs a command for each. With -i, it reads watches from stdin."""
 
 from __future__ import annotations
 
@@ -165,11 +160,7 @@ def _run(command: Sequence[str], revision: int, event: Any) -> None:
 
 
 def _interactive(settings: Settings) -> None:
-    """Read watch commands from stdin, and run them. As in etcdctl, the end of the input is an error.
-
-    Raises:
-        Failure: always.
-    """
+    """Run the watch commands on stdin. Never returns: as in etcdctl, the end of the input is an error."""
     from raftkv.cli.printers import printer
 
     show = _one_at_a_time(printer(settings, "watch"))
@@ -222,10 +213,7 @@ def _begin(settings: Settings, line: str, words: list[str], show: Show, watches:
 
 
 def _follow(following: Following, show: Show, command: Sequence[str]) -> None:
-    """Run one watch in a thread. `raftkv watch` can run a command of the user for each event. If this command fails,
-    `raftkv watch` ends with an error, as etcdctl does. The whole program exits if the program that reads its output has
-    exited.
-    """
+    """Run one watch in a thread. Ends the process if the user's command fails, as etcdctl does, or stdout is closed."""
     from raftkv.errors import RequestError
 
     try:

@@ -1,6 +1,4 @@
-"""Watches keys for the commands `raftkv watch` and `raftkv history`. Unlike the watches of the Python client, these
-watches yield complete responses with headers. If a server fails, the watch continues at another server.
-"""
+"""Watches for `raftkv watch` and `raftkv history`, which yield whole responses with headers, unlike the client's."""
 
 from __future__ import annotations
 
@@ -17,18 +15,14 @@ _PROGRESS = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()
 
 
 class Following:
-    """One watch. If the server of a watch fails, the watch continues at the next server without missing or repeated
-    events.
-    """
+    """One watch. If its server fails, it continues at the next one without missing or repeated events."""
 
     def __init__(self, caller: Caller, request: rpc_pb2.WatchCreateRequest) -> None:
         self._caller = caller
         self._request = request
         self._is_accepted = False
         self._is_known = True
-        """False after a server has rejected the login token, until a server accepts the next one. A watch fails if two
-        login tokens in a row are rejected.
-        """
+        """False from a rejected login token until an accepted one. Two rejections in a row end the watch."""
         self._last_revision = 0
         """The revision up to which all events were yielded, or 0 if it is unknown."""
         self._progress_wanted, self._progress_button = socket.socketpair()
@@ -116,9 +110,7 @@ class Following:
         self._is_accepted = self._is_known = True
 
     def _drop_known(self, response: rpc_pb2.WatchResponse) -> bool:
-        """If the caller has already received some events of a response, remove these events from the response. Returns
-        False if the response has no events left.
-        """
+        """Remove the events that were already yielded from a response, and return whether any are left."""
         if response.events[0].kv.mod_revision <= self._last_revision:
             new = [event for event in response.events if event.kv.mod_revision > self._last_revision]
             del response.events[:]

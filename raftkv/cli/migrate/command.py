@@ -1,6 +1,4 @@
-"""`raftkv migrate`: copies all keys from a running etcd, and then every change, until all clients use the new cluster.
-The history of the keys and the passwords of the users are not copied.
-"""
+"""`raftkv migrate`: copies all keys from a running etcd, and then every change, but no history and no passwords."""
 
 from __future__ import annotations
 
@@ -52,11 +50,10 @@ def migrate(
     from_user: str,
     from_password: str,
 ) -> None:
-    """Copy the running etcd cluster at SOURCE to the cluster at --endpoints, and then copy every change until Ctrl-C.
+    """Copy the running etcd cluster at SOURCE to the cluster at --endpoints, and then every change until Ctrl-C.
 
-    At the end, all keys of both clusters are compared. Leases are copied with their IDs and TTLs, so clients can
-    continue to renew them at the new cluster. If a key cannot be copied, the command continues with the other keys, and
-    lists the failed key at the end.
+    At the end, all keys of both clusters are compared, and those that could not be copied are listed. Leases keep their
+    IDs and TTLs, so clients can continue to renew them.
     """
     source = replace(
         settings,

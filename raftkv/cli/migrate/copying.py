@@ -139,9 +139,7 @@ class Copy:
                 self._tell("the revision that was read has been compacted: going through the keys again")
 
     async def compare(self) -> Comparison:
-        """Compare both clusters, and write the differences to the destination, until both are equal. The source is read
-        at the revision `self.revision`.
-        """
+        """Write the differences from the source at `self.revision` to the destination, until both are equal."""
         revision = self.revision
         for _ in range(COMPARISONS_MAX):
             try:
@@ -237,9 +235,7 @@ class Copy:
         return await revision_of(self._source) - self.revision
 
     async def follow(self, is_to_end: asyncio.Event) -> None:
-        """Copy changes from the source continuously. When the event `is_to_end` is set, copy the changes up to that
-        time, and return.
-        """
+        """Copy the source's changes continuously. When `is_to_end` is set, copy those up to that time, and return."""
         while True:
             try:
                 async with self._source.watch(prefix=self._prefix, revision=self.revision + 1) as watch:
@@ -276,9 +272,7 @@ class Copy:
     # Writing.
 
     async def _write(self, changes: Sequence[Change]) -> None:
-        """Write changes to the destination in one transaction. If the changes do not fit into one transaction, or the
-        destination rejects a change, they are written in several transactions. Rejected changes are skipped.
-        """
+        """Write changes in one transaction, or in several if they do not fit or one is rejected, which is skipped."""
         if len(changes) > WHOLE_MAX:
             self.torn += 1
             for start in range(0, len(changes), WHOLE_MAX):
@@ -318,9 +312,7 @@ class _UnderWay:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def add(self, work: Coroutine[Any, Any, None]) -> None:
-        """Start a transaction. If the maximum number of transactions is running, wait until one of them has ended. If
-        an earlier transaction has failed, raise the error of that transaction.
-        """
+        """Start a transaction, once fewer than the maximum are running. Raises the error of an earlier one."""
         self._tasks.add(asyncio.create_task(work))
         while len(self._tasks) >= TRANSACTIONS_IN_FLIGHT:
             await self._wait()
@@ -344,9 +336,7 @@ class _UnderWay:
 
 
 def together(batches: Iterable[WatchBatch]) -> Iterator[tuple[list[Change], int]]:
-    """Group changes into transactions. Each transaction contains as many complete revisions as fit. Yields the changes
-    of each transaction, and the revision of the last change.
-    """
+    """Group changes into transactions of as many whole revisions as fit. Yields each with its last revision."""
     changes: dict[bytes, Change] = {}
     size = revision = 0
     for batch in batches:
@@ -363,9 +353,7 @@ def together(batches: Iterable[WatchBatch]) -> Iterator[tuple[list[Change], int]
 
 
 def operations_of(changes: Sequence[Change]) -> list[TxnOperation]:
-    """Convert changes to the operations of one transaction. If there are more than OPERATIONS_MAX changes, the
-    transaction contains nested transactions.
-    """
+    """Convert changes to the operations of one transaction, with nested ones above OPERATIONS_MAX changes."""
     make = AsyncClient.op
     operations = [make.delete(one.key) if one.value is None else make.put(one.key, one.value) for one in changes]
     if len(operations) <= OPERATIONS_MAX:

@@ -45,9 +45,7 @@ _CLEAR: Final = "\r\x1b[K"
 
 
 class Progress:
-    """Prints permanent lines and the current progress on stderr. On a terminal, one temporary line is updated with the
-    progress; otherwise, a new line is printed from time to time.
-    """
+    """Prints lines and progress on stderr. A terminal updates one line; otherwise a new one is printed now and then."""
 
     def __init__(self) -> None:
         self.describe: Callable[[], str] = str
@@ -121,12 +119,7 @@ class Migration:
                 await asyncio.wait([showing])
 
     async def _look(self, source: AsyncClient, destination: AsyncClient) -> int:
-        """Check that both clusters are suitable for a migration, and return the number of keys to copy.
-
-        Raises:
-            Failure: the destination has keys although --replace is not given, the source has no keys to replace them,
-                or both are the same cluster.
-        """
+        """Check that both clusters are suitable for a migration, and return the number of keys to copy."""
         theirs = await source.status(timeout=self._source.command_timeout)
         ours = await destination.status(timeout=self._destination.command_timeout)
         before, now, after = [await revision_of(one) for one in (source, destination, source)]
@@ -194,9 +187,7 @@ class Migration:
         )
 
     async def _copy_users(self) -> tuple[tuple[str, ...], str]:
-        """Copy users and roles, and return the names of the new users and an error message. If the source denies
-        permission to read its users, the method copies no users and roles, and returns no error message.
-        """
+        """Copy users and roles, and return the new users and an error message. Lack of permission is no error."""
         users: list[str] = []
         failure = ""
         try:
@@ -220,17 +211,10 @@ def shown(key: bytes) -> str:
 
 
 def hang_on_leases(source: Settings, destination: Settings, leased: Mapping[int, Sequence[bytes]]) -> int:
-    """Grant the leases of the source at the destination with the same IDs and TTLs, and attach the copied keys to them.
-    Blocks.
+    """Grant the source's leases at the destination with the same IDs and TTLs, and attach the copied keys. Blocks.
 
-    Args:
-        source: cluster that has granted the leases. If a lease has already ended in the source, its keys are
-            deleted in the destination.
-        destination: cluster that already has the keys.
-        leased: keys of each lease, by the ID of the lease.
-
-    Returns:
-        Number of leases that still exist in the source.
+    `leased` has the keys by lease ID. Those of a lease that has ended are deleted in the destination. Returns the
+    number of leases that still exist.
     """
     count = 0
     with caller_of(source) as theirs, caller_of(destination) as ours:
@@ -254,15 +238,13 @@ def _gone(key: bytes) -> rpc_pb2.RequestOp:
 
 
 def copy_users(source: Settings, destination: Settings, added: list[str]) -> None:
-    """Copy all roles with their permissions, and all users with their roles. Passwords are not copied, because etcd
-    does not return passwords or their hashes. Users that already exist in the destination keep their password. Blocks.
+    """Copy all roles with their permissions, and all users with their roles. Blocks.
 
-    The names of the users that were created in the destination are appended to `added`, even if an error follows. Each
-    new user has a random password that nobody knows.
+    etcd returns neither passwords nor their hashes, so new users get a random password, and existing ones keep theirs.
+    The new users are appended to `added`, even if an error follows.
 
     Raises:
-        PermissionDenied: the user who is logged in at the source does not have the role root.
-        RequestError
+        RequestError: `PermissionDenied` if the user at the source does not have the role root.
     """
     with caller_of(source) as theirs, caller_of(destination) as ours:
         for role in theirs.call(paths.ROLE_LIST).roles:

@@ -2,10 +2,8 @@
 
     answer ─► printer(settings, kind) ─► simple.put(answer, style) ─► bytes ─► stdout
 
-The functions of a format module are pure. Every function is named after the kind of response that it prints, such as
-`put`, `txn`, `member_list` or `endpoint_status`. If a module has no function for a kind of response, its output format
-does not support that response. For example, `-w table` does not support the response to `get`, as in etcdctl. The
-functions return bytes, because keys and values are printed unchanged.
+A format has one pure function for each kind of response that it supports, such as `put` or `member_list`. For example,
+`-w table` has no `get`, as in etcdctl. The functions return bytes, because keys and values are printed unchanged.
 """
 
 from __future__ import annotations
@@ -173,9 +171,7 @@ def render(write_out: str, kind: str, style: Style) -> Callable[[Any], bytes]:
 def printer(
     settings: Settings, kind: str, *, value_only: bool = False, count_only: bool = False
 ) -> Callable[[Any], None]:
-    """Return the function that prints responses of the given kind. Call `printer` before sending a request, so that an
-    unsupported output format is reported before anything changes.
-    """
+    """Return the function that prints this kind of response. Call it first, so that a wrong format changes nothing."""
     to_bytes = render(settings.write_out, kind, Style(hex=settings.hex, value_only=value_only, count_only=count_only))
 
     def show(answer: Any) -> None:

@@ -1,6 +1,4 @@
-"""`-w json`: prints the same JSON as etcdctl, which uses Go's encoding/json. Numbers are plain, bytes are in base64,
-and default values are left out.
-"""
+"""`-w json`: etcdctl's JSON, which is that of Go's encoding/json: plain numbers, base64, no default values."""
 
 from __future__ import annotations
 
@@ -142,9 +140,7 @@ def lease_list(answer: rpc_pb2.LeaseLeasesResponse, _: Style) -> bytes:
 
 
 def message_as_json(message: Message) -> dict[str, Any]:
-    """Convert a protobuf message in the same way as Go's encoding/json: fields in declared order, no default values,
-    bytes in base64.
-    """
+    """Convert a protobuf message like Go's encoding/json, with the fields in declared order."""
     fields: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         if field.containing_oneof is not None:

@@ -1,6 +1,4 @@
-"""`-w protobuf`: prints the response as a serialized protobuf message. The `raftkv endpoint` commands do not support
-this format, because they combine the responses of several servers.
-"""
+"""`-w protobuf`: the serialized response. Not for `raftkv endpoint`, which combines several responses."""
 
 from __future__ import annotations
 

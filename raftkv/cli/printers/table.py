@@ -1,8 +1,7 @@
-"""`-w table`: prints tables. The format `simple` prints the same rows as the format `table`, but as lines of text. `-w
-table` does not support responses with keys and values.
+"""`-w table`: the rows of the format `simple` as tables. Responses with keys and values are not supported.
 
-Source: the tables look like those of etcdctl, which uses olekukonko/tablewriter. Headings are centred, cells are
-right-aligned, and long text is wrapped at `WRAP_COLUMNS` columns to lines of similar length.
+Source: etcdctl, which uses olekukonko/tablewriter. Headings are centred, cells are right-aligned, and long text is
+wrapped at `WRAP_COLUMNS` to lines of similar length.
 """
 
 from __future__ import annotations

@@ -18,12 +18,7 @@ Show = Callable[[str, Message], None]
 
 
 def answer_printer(settings: Settings) -> Show:
-    """Return a function that prints either a text or the response, depending on the output format. Call
-    `answer_printer` before sending a request, so that an unsupported output format is reported before anything changes.
-
-    Raises:
-        Failure: the output format is not supported.
-    """
+    """Like `printer`, for a function that prints a text in the format `simple`, and otherwise the response."""
     match settings.write_out:
         case "simple":
             return lambda text, _: _write(text.encode("utf-8", "surrogateescape"))

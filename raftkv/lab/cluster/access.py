@@ -69,9 +69,7 @@ class CertificateFiles:
         return ClientTls(ca_cert=self.ca, cert=certificate, key=key)
 
     def variables(self, prefix: str) -> dict[str, str]:
-        """Return environment variables that name the client's certificate files, for etcdctl (``ETCDCTL_``) or raftkv
-        (``RAFTKV_``).
-        """
+        """Return the variables that name the client's files, for etcdctl (``ETCDCTL_``) or raftkv (``RAFTKV_``)."""
         names = (f"{prefix}CACERT", f"{prefix}CERT", f"{prefix}KEY")
         return dict(zip(names, map(str, (self.ca, *self.client)), strict=True))
 

@@ -1,7 +1,6 @@
-"""Sends requests to particular nodes, with short deadlines and without retries.
+"""Sends requests to particular nodes in parallel, with short deadlines and without retries.
 
-The regular client in ``raftkv.client``, in contrast, sends its requests to any node that responds. If a node does not
-respond, the functions of this module return the reason as text.
+For a node that does not respond, the functions return the reason as text.
 """
 
 from __future__ import annotations
@@ -43,9 +42,7 @@ class KvHash:
 def statuses(
     endpoints: Mapping[str, str], *, tls: ClientTls | None = None, deadline_s: float = 1.0
 ) -> dict[str, NodeAnswer | str]:
-    """Return the status of every node, or the reason why a node has not responded. The requests are sent to all nodes
-    at the same time.
-    """
+    """Return the status of every node."""
     answers = call_all(endpoints, paths.STATUS, rpc_pb2.StatusRequest(), tls=tls, timeout_s=deadline_s)
     return {
         name: answer
@@ -66,9 +63,7 @@ def statuses(
 def hashes(
     endpoints: Mapping[str, str], *, tls: ClientTls | None = None, revision: int = 0, deadline_s: float = 10.0
 ) -> dict[str, KvHash | str]:
-    """Return, for every node, the hash of its keys up to ``revision``. If ``revision`` is 0, the latest revision of
-    each node is used.
-    """
+    """Return each node's hash of its keys up to ``revision``; 0: its latest revision."""
     request = rpc_pb2.HashKVRequest(revision=revision)
     answers = call_all(endpoints, paths.HASH_KV, request, tls=tls, timeout_s=deadline_s)
     return {

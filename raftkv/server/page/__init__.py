@@ -1,5 +1,4 @@
-"""A web page that shows the state of the whole cluster, even while nodes are down. Every node serves the page at `/` on
-its client port.
+"""A web page that shows the whole cluster, even while nodes are down. Every node serves it at `/` on its client port.
 
       browser ── GET / ──► routes.py                   the page and its parts in static/
          │                    │  guard.py              rejects requests from other sites, and checks the login
@@ -9,12 +8,9 @@ its client port.
          │── POST /page/drill ┴──► drills.py           only with --enable-drills
          └── POST /v3/… ─────────► the JSON gateway    keys and leases use etcd's API
 
-The page has no build step and loads nothing from other sites. Stored data is inserted into the page as text, never as
-markup. The content security policy allows only the page's own files. If the node that serves the page fails, the page
-switches to another node.
-
-A node collects reports for the page only while a browser has the page open. To collect reports, a node sends requests
-to the peer ports of the other members.
+The page has no build step. Stored data is inserted as text, never as markup, and the content security policy allows
+only the page's own files. The node asks the other members at their peer ports. If it fails, the page switches to
+another node.
 
 Limit: the page cannot switch to a node whose client URL the browser cannot reach.
 """

@@ -1,6 +1,4 @@
-"""Buttons on the page that make a member fail on purpose. The drill buttons work only if all members were started with
-`--enable-drills`.
-"""
+"""The page's buttons that make a member fail on purpose, if all members were started with `--enable-drills`."""
 
 from __future__ import annotations
 
@@ -33,12 +31,7 @@ class Drills:
         self._members = Members(sources)
 
     async def make(self, body: bytes) -> str:
-        """Start the fault that a request such as `{"member": "n1", "fault": "crash"}` names. Returns a text for the
-        user, such as `n1 is killed`.
-
-        Raises:
-            NotDone
-        """
+        """Start the fault in a request such as `{"member": "n1", "fault": "crash"}`, and describe it, or raise NotDone."""
         if not self._sources.config.enable_drills:
             raise NotDone("this node was not started with --enable-drills")
         try:

@@ -1,9 +1,7 @@
-"""Rejects requests to the page's paths that come from other web sites, or from users without the permission.
+"""Rejects requests to the page that come from other web sites, or from users without permission.
 
-An attacker can point a domain of his own to this node (DNS rebinding). After DNS rebinding, a browser would run the
-attacker's scripts with the rights of this page. Therefore the node only answers requests whose `Host` header is one of
-the cluster's own host names, or an IP address. Browsers add headers that show whether a request comes from another web
-site.
+By pointing a domain at this node (DNS rebinding), an attacker could run scripts with the rights of the page. So the
+`Host` header must be one of the cluster's own names, or an IP address. Other headers show whether another site asks.
 """
 
 from __future__ import annotations
@@ -22,13 +20,10 @@ from raftkv.net.listeners.exchange import Exchange, Identity
 from raftkv.server import Sources
 
 SAME_SITE: Final = frozenset({"same-origin", "none"})
-"""Values of the header `Sec-Fetch-Site` for requests from the page itself, and for addresses that the user has typed.
-"""
+"""Values of `Sec-Fetch-Site` for requests from the page itself, and for typed addresses."""
 
 NOT_LET_IN: Final = frozenset({Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT})
-"""Status codes of gRPC after which the page asks the user to log in. The list includes INVALID_ARGUMENT, which etcd
-returns if the user name is missing.
-"""
+"""Codes after which the page asks for a login. etcd returns INVALID_ARGUMENT if the user name is missing."""
 
 
 def own_names(urls: Iterable[str], allowed: Iterable[str] = ()) -> frozenset[str]:
@@ -80,9 +75,7 @@ def _place(origin: str) -> str:
 
 
 class _Caller:
-    """Implements `raftkv.net.listeners.call.Call` for a request to the page. As in the JSON gateway, a certificate does
-    not log a user in.
-    """
+    """Implements `net.listeners.call.Call` for the page. As in the JSON gateway, a certificate logs nobody in."""
 
     def __init__(self, exchange: Exchange) -> None:
         self.deadline: float | None = None
@@ -95,13 +88,9 @@ class _Caller:
 
 
 async def login_wanted(sources: Sources, exchange: Exchange, path: str) -> str:
-    """Return the reason why the user must log in; an empty string if the user may call the method. The required
-    permissions are the same as for a direct call of the gRPC method.
+    """Return why the user must log in, or an empty string if the request's token allows the gRPC method `path`.
 
-    Args:
-        sources: this node.
-        exchange: the HTTP request, with the caller's token if there is one.
-        path: the method. To check the permission, the method is called with an empty request, which changes nothing.
+    To find out, the method is called with an empty request, which changes nothing.
     """
     rpc = sources.services.rpcs.get(path)
     if rpc is None or rpc.unary is None:

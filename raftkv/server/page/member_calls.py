@@ -1,6 +1,4 @@
-"""Sends the page's requests to the members. Requests to this node stay within the process, and requests to other
-members go to their peer ports.
-"""
+"""Sends the page's requests to the members: within the process to this node, and to the peer ports of the others."""
 
 from __future__ import annotations
 
@@ -16,10 +14,7 @@ from raftkv.transport.peer_calls import call_method
 
 
 class NoAnswer(Exception):
-    """This node has asked a member for data for the web page, but the member has not answered. The text of the
-    exception says why the member has not answered. `is_older` is true if the member runs an older version, which does
-    not support the request.
-    """
+    """A member has not answered, for the reason in the text. `is_older`: its version does not support the request."""
 
     def __init__(self, why: str, *, is_older: bool = False) -> None:
         super().__init__(why)
@@ -38,11 +33,7 @@ class Members:
         return [self._sources.node.raft.node_id, *sorted(self._sources.transport.addresses())]
 
     async def ask(self, member: NodeId, path: str, request: Message, *, timeout_s: float) -> Any:
-        """Send a request to a member, and return the response.
-
-        Raises:
-            NoAnswer
-        """
+        """Send a request to a member, and return the response, or raise NoAnswer."""
         try:
             if member == self._sources.node.raft.node_id:
                 return await self._sources.services.ask(path, request, timeout_s=timeout_s)

@@ -1,6 +1,4 @@
-"""Collects the state of the cluster for all open pages, at most once a second, and only while a page is open. The state
-includes explanations of the latest failovers.
-"""
+"""Collects the state of the cluster and its latest failovers for all open pages, at most once a second."""
 
 from __future__ import annotations
 
@@ -30,18 +28,16 @@ FRESH_S: Final = 0.9
 ANSWER_S: Final = 0.8
 """Time limit for the reports of members, so that a hanging member does not delay the reports of the others."""
 RECORD_BYTES: Final = 48 * 1024
-"""Number of bytes to read from the end of each flight record, which is enough for some hundred events. Explaining a
-hundred events takes up to a tenth of a second.
+"""Read from the end of each flight record: some hundred events. Explaining a hundred takes up to a tenth of a second.
 """
 STORIES_MAX: Final = 12
 NOTHING: Final = b'{"failovers":[],"absences":[],"exchanges":[]}'
 
 
 class Stories:
-    """Explains the latest failovers, based on the events that each member has recorded in its flight record. A member's
-    flight record is read again only after it has new events.
+    """Explains the latest failovers from the members' flight records, which are read again only after new events.
 
-    The last flight record of a lost member is kept, because it helps to explain the failure.
+    The last record of a lost member is kept, because it helps to explain the failure.
     """
 
     def __init__(self, members: Members) -> None:
@@ -51,11 +47,7 @@ class Stories:
         self._told = NOTHING
 
     async def tell(self, events: Mapping[NodeId, int]) -> bytes:
-        """Return all failovers as JSON.
-
-        Args:
-            events: number of events that each available member has recorded.
-        """
+        """Return all failovers as JSON. `events` has the number of events that each available member has recorded."""
         changed = [node for node, count in events.items() if self._events.get(node) != count]
         found = await asyncio.gather(*map(self._read, changed))
         read = {node: record for node, record in zip(changed, found, strict=True) if record is not None}
@@ -120,9 +112,7 @@ class Observer:
         self._looking: asyncio.Task[View] | None = None
 
     async def look(self) -> View:
-        """Return the current state of the cluster. If several calls arrive at the same time, the state is collected
-        only once for all of them.
-        """
+        """Return the current state of the cluster, which is collected once for concurrent calls."""
         now = asyncio.get_running_loop().time()
         if self._view is not None and now - self._view.at < FRESH_S:
             return self._view
@@ -135,9 +125,7 @@ class Observer:
         return task.result()
 
     def _looked(self, task: asyncio.Task[View]) -> None:
-        """Store the state that `_look` has collected. If `_look` has failed, all callers of `look` get the error from
-        the task.
-        """
+        """Store the result of `_look`. An error reaches the callers of `look` through the task."""
         self._looking = None
         if not task.cancelled() and task.exception() is None:
             self._view = task.result()

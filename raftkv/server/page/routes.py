@@ -20,9 +20,7 @@ from raftkv.server.page.observer import Observer, event
 BELOW: Final = "/page/"
 INTERVAL_S: Final = 1.0
 LOOKS_A_LOGIN: Final = 30
-"""The login of a page's user is checked again after this number of page updates. Checking a login counts as using it,
-so the login does not expire while a page is open.
-"""
+"""The login is checked again after this many updates. That counts as using it, so it lasts while a page is open."""
 WATCHING_MAX: Final = 32
 """Maximum number of open pages per node. Each open page uses a connection and a few kilobytes a second."""
 BODY_BYTES_MAX: Final = 4096
@@ -167,13 +165,7 @@ def static_files() -> dict[str, tuple[str, bytes]]:
 
 
 def file_headers(name: str, content_type: str, elsewhere: Iterable[str]) -> Headers:
-    """Return the HTTP headers of a file.
-
-    Args:
-        name: file name.
-        content_type: its type.
-        elsewhere: URLs of other members, whose icons the page may load.
-    """
+    """Return the HTTP headers of a file. The page may load icons from the members' URLs in `elsewhere`."""
     shared = "cross-origin" if name == ICON else "same-origin"
     headers = [*COMMON, ("Content-Type", content_type), ("Cross-Origin-Resource-Policy", shared)]
     if content_type.startswith("text/html"):
