@@ -29,11 +29,6 @@ def how_to_install(extra: str) -> str:
 
 
 def import_server() -> None:
-    """Check that the packages of the extra `server` are installed. Programs call this function before they start nodes
-    in separate processes.
-
-    Raises:
-        ModuleNotFoundError: the extra `server` is not installed.
-    """
+    """Raise ModuleNotFoundError if the extra `server` is missing. Call this before starting nodes as processes."""
     for module in ("lmdb", "uvloop"):
         import_module(module)

@@ -1,8 +1,6 @@
-"""The result of the last failure drill, which `raftkv drill` stores under one key, and which every node and the page
-read.
+"""The result of the last drill, which `raftkv drill` stores under one key, for every node and the page.
 
-Readers accept the valid parts of the stored value and ignore the rest, because any client with permission can write
-this key.
+Any client with permission can write this key, so readers accept the valid parts of its value and ignore the rest.
 """
 
 from __future__ import annotations

@@ -20,13 +20,10 @@ NAMES = f"allowed is printable text of up to {NAME_BYTES_MAX} bytes, without ','
 """Description of valid member names for error messages. A valid name can be written in --initial-cluster."""
 _IPV4_IN_BRACKETS = re.compile(r"\[(\d+(?:\.\d+){3})\]")
 NOT_IN_URLS = re.compile(r"[\x00-\x20\x7f\\^`{|}\ud800-\udfff]")
-"""Characters that Go's url.Parse, which etcd uses, rejects in a host name. The pattern also matches Unicode surrogates,
-which UTF-8 cannot encode.
+"""Characters that Go's url.Parse, which etcd uses, rejects in a host name, and surrogates, which UTF-8 cannot encode.
 """
 NOT_IN_NAMES = re.compile(r"%(?!25|[89a-f][0-9a-f])", re.IGNORECASE)
-"""This pattern matches percent signs that Go's url.Parse rejects in host names. Go's url.Parse accepts the same percent
-signs in the zone of an IPv6 address.
-"""
+"""Percent signs that Go's url.Parse rejects in host names, but accepts in the zone of an IPv6 address."""
 
 _MEMBER_NAME = re.compile(r"(^|,)[^=,]*=")
 
@@ -38,20 +35,12 @@ def is_name(text: str) -> bool:
 
 
 def without_ipv4_brackets(text: str) -> str:
-    """Return `[10.0.0.1]:2380` as `10.0.0.1:2380`. Some deployment tools put brackets even around IPv4 addresses, and
-    Go accepts such URLs.
-    """
+    """Return `[10.0.0.1]:2380` as `10.0.0.1:2380`. Some deployment tools write such URLs, and Go accepts them."""
     return _IPV4_IN_BRACKETS.sub(r"\1", text)
 
 
 def check_no_login(text: str, *, flag: str) -> None:
-    """Reject a URL that contains a user name or a password, before the URL can appear in an error message or in the
-    log.
-
-    Raises:
-        ConfigError: a URL has a user name or a password. The error message does not quote the URL, which might contain
-            a password.
-    """
+    """Raise ConfigError for a URL with a user name or a password, before any error or log line can quote it."""
     if "@" in text:
         raise ConfigError(f"{flag}: a user name or password is not allowed in an address; expected http://host:port")
 
@@ -119,11 +108,7 @@ def are_urls(texts: Collection[str]) -> bool:
 
 
 def parse_urls(text: str, *, flag: str) -> tuple[str, ...]:
-    """Check a comma-separated list of one or more URLs.
-
-    Raises:
-        ConfigError: a URL is invalid (see `parse_url`), or the list is empty.
-    """
+    """Check a comma-separated list of URLs. Raises ConfigError if it is empty, or if `parse_url` rejects one."""
     check_no_login(text, flag=flag)
     urls = tuple(parse_url(part, flag=flag) for part in text.split(",") if part.strip())
     if not urls:
@@ -163,9 +148,7 @@ def address_of(url: str) -> str:
 
 
 def dial_address(url: str) -> str:
-    """Return the address to which a client connects for this URL, as `host:port` without TLS, or as `https://host:port`
-    with TLS.
-    """
+    """Return the address that a client dials for this URL: `host:port`, or `https://host:port` with TLS."""
     return url if is_tls(url) else address_of(url)
 
 
@@ -180,9 +163,7 @@ def port_of(url: str) -> int:
 
 
 def has_wildcard(url: str) -> bool:
-    """Return whether the URL contains a wildcard address such as 0.0.0.0, which means every address of this host. Other
-    hosts cannot connect to a wildcard address.
-    """
+    """Return whether the URL has a wildcard address such as 0.0.0.0, to which other hosts cannot connect."""
     with suppress(ValueError):
         return ip_address(host_of(url)).is_unspecified
     return False
@@ -201,11 +182,7 @@ def with_host(url: str, host: str) -> str:
 
 
 def peer_name(address: tuple[str, int, *tuple[int, ...]]) -> str:
-    """Return the address of the other side of a connection as `host:port`.
-
-    A socket that serves both IPv4 and IPv6 reports an IPv4 address with the prefix `::ffff:`, which this function
-    removes.
-    """
+    """Return the remote address as `host:port`, without the `::ffff:` that a dual-stack socket puts before IPv4."""
     host, port = address[:2]
     host = host.removeprefix("::ffff:") if "." in host else host
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

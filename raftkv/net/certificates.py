@@ -20,9 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 ORGANIZATION = "raftkv"
 CLOCKS_DIFFER = timedelta(minutes=5)
-"""Certificates are backdated by this time span. Otherwise, hosts whose clocks are slow would reject a new certificate
-as not valid yet.
-"""
+"""Certificates are backdated by this much, so that a host with a slow clock accepts a new one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +42,10 @@ class Pair:
 
     @classmethod
     def read(cls, certificate_file: Path, key_file: Path) -> Pair:
-        """Read a certificate and its private key from PEM files. If the certificate file contains several certificates,
-        only the first one is used.
+        """Read the first certificate of a PEM file, and its private key.
 
         Raises:
-            OSError: one of the two files cannot be read.
+            OSError: a file cannot be read.
             ValueError: the files do not contain a certificate and an elliptic-curve key.
         """
         key = serialization.load_pem_private_key(key_file.read_bytes(), password=None)
@@ -59,9 +56,7 @@ class Pair:
     def issue(
         self, common_name: str, *, hosts: Collection[str] = (), valid_for: timedelta, since: datetime | None = None
     ) -> Pair:
-        """Create a certificate for servers and clients, signed by this CA. The certificate is valid for the names and
-        IP addresses in `hosts`.
-        """
+        """Sign a certificate for servers and clients, valid for the names and IP addresses in `hosts`."""
         return _make(common_name, hosts, valid_for, since, issuer=self)
 
     def delegate(self, common_name: str, *, valid_for: timedelta) -> Pair:
@@ -69,9 +64,7 @@ class Pair:
         return _make(common_name, (), valid_for, None, issuer=self, is_authority=True)
 
     def write(self, certificate_file: Path, key_file: Path) -> None:
-        """Write the certificate and the key to PEM files, and replace each existing file atomically. Only the owner can
-        read the key file.
-        """
+        """Write the certificate and the key to PEM files, each atomically. Only the owner can read the key."""
         replace_file(key_file, self.key_pem, mode=0o600)
         replace_file(certificate_file, self.certificate_pem, mode=0o644)
 

@@ -1,6 +1,4 @@
-"""TLS settings of clients: trusted CAs, and the client's certificate with its key. raftkv's client and its commands use
-this module.
-"""
+"""TLS settings of the Python client and the commands: trusted CAs, and the client's certificate with its key."""
 
 from __future__ import annotations
 
@@ -30,9 +28,7 @@ _PAIR_REASONS: Final = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH"}
 
 @dataclass(frozen=True, slots=True)
 class _Contents:
-    """The contents of the CA, certificate and key files. If the user has not given one of these files, its content is
-    None.
-    """
+    """The contents of the CA, certificate and key files; None for one that was not given."""
 
     ca_cert: bytes | None
     cert: bytes | None
@@ -42,9 +38,8 @@ class _Contents:
 class ClientTls:
     """TLS settings for the connections of one client.
 
-    The constructor checks the certificate files. The certificate files are read again for every new connection, so
-    renewed certificates are used without a restart. If only one of the certificate and key files has been replaced,
-    they do not match, and new connections use the previous contents.
+    The files are checked at once, and read again for every new connection, so renewed certificates need no restart.
+    While only the certificate or only its key has been replaced, new connections use the previous pair.
     """
 
     def __init__(
@@ -77,11 +72,7 @@ class ClientTls:
         self._contents = self._read()
 
     def context(self) -> ssl.SSLContext:
-        """Return the TLS context for one new connection.
-
-        Raises:
-            OSError: OpenSSL cannot use the certificate files.
-        """
+        """Return the TLS context for one new connection. Raises OSError if OpenSSL cannot use the files."""
         # If the files do not match while an operator replaces them, continue to use the previous certificates.
         with suppress(ConfigError):
             self._contents = self._read()
@@ -173,9 +164,7 @@ def _contents_of(source: Pem | None, name: str, mark: bytes) -> bytes | None:
 
 
 def _is_pair(cert: bytes, key: bytes) -> bool:
-    """Return False only if OpenSSL reports that the key belongs to another certificate. Any other error in a
-    certificate or key file is ignored here, and reported when a connection uses the file.
-    """
+    """Return False only if the key belongs to another certificate. Other errors are reported when connecting."""
     with _as_files(cert, key) as paths:
         try:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(paths[0], paths[1], password="")
@@ -186,9 +175,7 @@ def _is_pair(cert: bytes, key: bytes) -> bool:
 
 @contextmanager
 def _as_files(*contents: bytes) -> Iterator[list[str]]:
-    """Write PEM texts to temporary files and yield their paths, because Python's ssl loads a certificate and its key
-    only from files. On Linux, the temporary files exist only in memory.
-    """
+    """Yield paths for PEM texts, because `ssl` loads a certificate only from files. On Linux, they stay in memory."""
     with ExitStack() as files:
         paths = []
         for one in contents:

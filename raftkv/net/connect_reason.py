@@ -45,9 +45,7 @@ def reason_of(error: Exception, *, tls: bool = False) -> str:
 
 
 def _alert(reason: str) -> str:
-    """Explain a TLS alert in plain words. `reason` is OpenSSL's name of the alert, such as
-    `TLSV13_ALERT_CERTIFICATE_REQUIRED`.
-    """
+    """Explain a TLS alert, given by OpenSSL's name, such as `TLSV13_ALERT_CERTIFICATE_REQUIRED`."""
     name = reason.rpartition("ALERT_")[2]
     if "CERTIFICATE" in name or name == "UNKNOWN_CA":
         return _WANTS_CERTIFICATE

@@ -1,6 +1,4 @@
-"""Parses server endpoints, which users pass to the Python client, to the commands or in environment variables. This
-module accepts every form of endpoint that etcdctl 3.4 accepts.
-"""
+"""Parses the endpoints that users give to the client and the commands, in every form that etcdctl 3.4 accepts."""
 
 from __future__ import annotations
 
@@ -64,23 +62,19 @@ def without_login(endpoint: str) -> str:
 def parse_endpoints(
     endpoints: str | Iterable[str] | None = None, *, tls: bool = False, refuses_login: bool = False
 ) -> tuple[str, ...]:
-    """Return each endpoint as `HOST:PORT`, `https://HOST:PORT` for TLS, or `unix://PATH`. The result contains the
-    endpoints in the same order, without duplicates.
+    """Return each endpoint as `HOST:PORT`, `https://HOST:PORT` for TLS, or `unix://PATH`, in order, without duplicates.
 
-    The scheme of an endpoint, such as `http` or `https`, decides whether the client uses TLS. An endpoint without a
-    scheme uses TLS if `tls` is set, or if another endpoint has https://. As in etcdctl, a user name and a password in a
-    URL are ignored with a warning. If `refuses_login` is set, a user name or a password in a URL causes an error. No
-    error message contains the user name or the password.
+    An endpoint without a scheme uses TLS if `tls` is set, or if another endpoint has https://.
 
     Args:
-        endpoints: a string with one or more endpoints, separated by commas, or an iterable of such strings. If None,
-            use the environment variable RAFTKV_ENDPOINTS, or else 127.0.0.1:2379.
+        endpoints: a string of endpoints separated by commas, or an iterable of such strings. If None, use
+            $RAFTKV_ENDPOINTS, or else 127.0.0.1:2379.
         tls: whether the user gave certificates.
-        refuses_login: raise an error if a URL contains a user name or a password.
+        refuses_login: reject a URL with a user name or a password. Otherwise, both are ignored with a warning, as in
+            etcdctl.
 
     Raises:
-        ConfigError: an endpoint is malformed. The error message quotes the endpoint, unless the endpoint might contain
-            a password.
+        ConfigError: an endpoint is malformed. The message never contains a user name or a password.
     """
     if endpoints is None:
         endpoints = os.environ.get(ENVIRONMENT) or DEFAULT_ENDPOINT
@@ -110,11 +104,10 @@ def parse_endpoints(
 
 
 def parse_endpoint(endpoint: str, known: Sequence[str], *, tls: bool = False) -> str:
-    """Parse the endpoint that a user has chosen for a single call of a client. An endpoint without a scheme uses TLS if
-    any endpoint of the client uses TLS.
+    """Parse the endpoint for a single call. Without a scheme, it uses TLS if any endpoint of the client does.
 
     Raises:
-        ConfigError: the endpoint is malformed, or the text contains several endpoints.
+        ConfigError: the endpoint is malformed, or the text contains several.
     """
     if endpoint in known:
         return endpoint
@@ -125,9 +118,7 @@ def parse_endpoint(endpoint: str, known: Sequence[str], *, tls: bool = False) ->
 
 
 def _parse_endpoint(text: str) -> tuple[str | None, str]:
-    """Return the scheme and the address of an endpoint, in the form that `parse_endpoints` uses. The scheme is None if
-    the endpoint has no scheme.
-    """
+    """Return the scheme of an endpoint, None if it has none, and its address."""
     scheme, separator, rest = text.partition("://")
     if not separator:
         return None, _parse_address(text, text.rstrip("/"))

@@ -37,9 +37,7 @@ ENCODINGS: Final = b"identity,deflate,gzip"
 NO_MESSAGE: Final = "grpc: the call has no message"
 NOT_COMPRESSED: Final = "grpc: compressed flag set with identity or empty encoding"
 _UNSAFE = re.compile(rb"[^ -$&-~]|^ | $")
-"""Pattern for the characters that gRPC percent-encodes in the text of a status. A space at the start or end of the text
-is also encoded, because HTTP/2 forbids spaces around a header value.
-"""
+"""Characters that gRPC percent-encodes in a status text, and outer spaces, which HTTP/2 forbids in a header."""
 _TRANSPORT_FIELDS = frozenset(
     {b"te", b"content-type", b"content-length", b"accept-encoding", b"user-agent"}
     | {b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
@@ -54,9 +52,7 @@ class TooLarge(ResourceExhausted):
 
 
 class Compressed(bytes):
-    """A compressed message. A message is decompressed only when its content is needed, because the content can be a
-    thousand times as large as the message.
-    """
+    """A message that is decompressed only when needed, because its content can be a thousand times as large."""
 
 
 class Messages:
@@ -137,11 +133,7 @@ def framed(message: bytes) -> bytes:
 
 
 def timeout_s(text: bytes) -> float:
-    """Parse a `grpc-timeout` header.
-
-    Raises:
-        RequestError: the header is malformed.
-    """
+    """Parse a `grpc-timeout` header. Raises RequestError if it is malformed."""
     found = _TIMEOUT.fullmatch(text)
     if found is None:
         raise RequestError(
@@ -153,11 +145,7 @@ def timeout_s(text: bytes) -> float:
 
 
 def metadata_of(fields: Fields) -> Metadata:
-    """Return the metadata of a call, which consists of all headers that gRPC and HTTP do not use themselves.
-
-    Raises:
-        RequestError: the base64 text of a binary header is malformed.
-    """
+    """Return the headers that gRPC and HTTP do not use themselves. Raises RequestError for malformed base64."""
     found: list[tuple[str, str | bytes]] = []
     for name, value in fields:
         if name[:1] == b":" or name in _TRANSPORT_FIELDS:
@@ -223,9 +211,7 @@ def _percent(found: re.Match[bytes]) -> bytes:
 
 
 def is_grpc(content_type: bytes) -> bool:
-    """Return whether a body of this content type consists of gRPC messages. A gRPC-Web body (`application/grpc-web`)
-    does not count, because it contains HTTP trailers in addition to gRPC messages.
-    """
+    """Return whether a body of this type consists of gRPC messages. That of gRPC-Web also contains trailers."""
     return _GRPC_TYPE.match(content_type) is not None
 
 

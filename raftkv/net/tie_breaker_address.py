@@ -26,14 +26,12 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class TieBreakerAddress:
-    """The address of a tie-breaker record, split into its parts.
+    """The parts of the address of a tie-breaker record.
 
     Attributes:
-        endpoints: endpoints of the etcd cluster that stores the record, as `raftkv.net.endpoints.parse_endpoints`
-            returns them.
+        path: directory of the record, or prefix of its key in etcd or its name in S3, without a final slash.
+        endpoints: endpoints of the etcd cluster, as `parse_endpoints` returns them.
         bucket: name of the S3 bucket.
-        path: directory of the record, or prefix of its key in etcd or of its object name in S3, without a slash at the
-            end.
     """
 
     kind: Kind
@@ -43,12 +41,7 @@ class TieBreakerAddress:
 
 
 def parse_tie_breaker(text: str, *, flag: str = "--tie-breaker") -> TieBreakerAddress:
-    """Parse the address of a tie-breaker record.
-
-    Raises:
-        ConfigError: the address is malformed. The error message does not quote an address that might contain a
-            password.
-    """
+    """Raises ConfigError if the address is malformed, without quoting one that might contain a password."""
     if "@" in text:
         raise ConfigError(
             f"{flag}: a user name or password is not allowed in the address; --tie-breaker-login-file names a file"

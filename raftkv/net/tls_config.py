@@ -1,6 +1,4 @@
-"""TLS settings for the client and peer ports of a node, from the same command-line flags as in etcd. This module checks
-the flags without opening any files.
-"""
+"""TLS settings for the client and peer ports of a node, from etcd's flags. They are checked without opening a file."""
 
 from __future__ import annotations
 
@@ -33,9 +31,7 @@ OPENSSL_SUITES = {
     "TLS_RSA_WITH_AES_128_CBC_SHA": "AES128-SHA",
     "TLS_RSA_WITH_AES_256_CBC_SHA": "AES256-SHA",
 }
-"""Maps Go's name of each TLS 1.2 cipher suite to OpenSSL's name. Go's RC4 and 3DES cipher suites are missing, because
-OpenSSL no longer supports them.
-"""
+"""OpenSSL's name for Go's name of each TLS 1.2 cipher suite, except RC4 and 3DES, which OpenSSL has dropped."""
 
 ALIASES = {
     "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305": "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
@@ -49,19 +45,15 @@ PEER_FLAGS = {
     "client_cert_allowed_hostname": "--peer-cert-allowed-hostname",
     "allowed_cn": "--peer-cert-allowed-cn",
 }
-"""Irregular names of etcd's command-line flags for the TLS settings of peers. All other flags for peers consist of
-`--peer-` and the name of the client flag.
-"""
+"""etcd's irregular flags for the TLS of peers. All others consist of `--peer-` and the name of the client flag."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TlsConfig:
-    """TLS settings of a node's ports. A node has one `TlsConfig` for all https:// URLs that serve clients, and another
-    one for all https:// URLs that serve peers. Each field has the same name and meaning as a command-line flag of etcd.
+    """TLS settings for all client ports of a node, or for all its peer ports. The fields are named after etcd's flags.
 
     Raises:
-        ConfigError: a value is unknown, or contradicts another value. The error message names the command-line flag and
-            its allowed values.
+        ConfigError: a value is unknown, or contradicts another. The message names the flag and its allowed values.
     """
 
     cert_file: Path | None = None
@@ -73,21 +65,15 @@ class TlsConfig:
     client_cert_auth: bool = False
     """Require a client certificate. Without `trusted_ca_file`, the CAs that this host trusts are accepted."""
     client_crl_file: Path | None = None
-    """File with certificate revocation lists, in PEM or DER format. Only the serial numbers of certificates are
-    compared with the revocation lists.
-    """
+    """Certificate revocation lists, in PEM or DER format. Only serial numbers are compared."""
     client_cert_allowed_hostname: tuple[str, ...] = ()
     """If this list is not empty, a client certificate must be valid for one of these host names."""
     auto_tls: bool = False
-    """Create a self-signed certificate if no certificate is configured. A self-signed certificate encrypts the
-    connection, but proves no identity.
-    """
+    """Create a self-signed certificate if none is configured. It encrypts, but proves no identity."""
     self_signed_cert_validity: int = 1
     """Time for which a new self-signed certificate is valid, in years."""
     cipher_suites: tuple[str, ...] = ()
-    """Allowed cipher suites, with Go's names. If this list is empty, the TLS 1.2 cipher suites with forward secrecy and
-    authenticated encryption are allowed.
-    """
+    """Go's names of the allowed suites. Empty: those of TLS 1.2 with forward secrecy and authenticated encryption."""
     tls_min_version: str = "TLS1.2"
     tls_max_version: str = ""
     """The maximum version of TLS; if empty, the highest supported version."""

@@ -10,9 +10,7 @@ from raftkv.diagnosis.doctor.lineage import lineage_remedy
 from raftkv.diagnosis.doctor.spares import is_replaced, next_change
 
 NOT_YET: Final = "not connected yet"
-"""The problem that a member reports for a peer that has not connected yet. Only the peer itself knows why its
-connection fails.
-"""
+"""The trouble that a member reports for a peer that has not connected yet. Only that peer knows the reason."""
 START_NEW: Final = "with an empty data directory and --initial-cluster-state existing"
 
 
@@ -58,9 +56,7 @@ def link_remedy(cluster: Cluster, member: Member, trouble: str) -> str:
 
 
 def called(member: Member) -> str:
-    """Return the name of a new member, with its peer URLs. Before its first start, a member has no name, so its ID is
-    used instead.
-    """
+    """Return the name and the peer URLs of a new member. Before its first start, its ID serves as the name."""
     return f"{member.name} ({', '.join(member.peer_urls)})"
 
 

@@ -96,9 +96,7 @@ class Cluster:
 
     @property
     def spare(self) -> int:
-        """How many more voters can fail before writes stop, no matter which ones. The number is negative if more voters
-        have failed than the cluster tolerates.
-        """
+        """How many more voters can fail before writes stop, no matter which; negative if too many have failed."""
         return spare_of(self.membership, self.serving, self.successors)
 
     def survives(self, lost: Collection[NodeId]) -> bool:
@@ -136,9 +134,8 @@ class Cluster:
 def spare_of(membership: Membership, serving: Collection[NodeId], successors: Collection[NodeId] = frozenset()) -> int:
     """Return how many available voters can fail before the quorum is lost; a negative number if it is lost already.
 
-    With a tie-breaker, half of the voters can continue if the tie-breaker accepts one of them as the leader.
-    `successors` are the voters that the tie-breaker would accept as the leader. One more voter can fail if every
-    possible half of the voters contains a voter that the tie-breaker would accept.
+    `successors` are the voters that the tie-breaker would accept as the leader of half of the voters. If every possible
+    half contains one of them, one more voter can fail.
     """
     halves = [half for half in (membership.voters, membership.outgoing_voters) if half]
     spare = min(len(half.intersection(serving)) - majority(len(half)) for half in halves)
@@ -220,9 +217,7 @@ def _serves(member: Member, leader: NodeId) -> bool:
 
 
 def _is_heard(node: NodeId, leader: NodeId, reports: Sequence[NodeReport]) -> bool:
-    """Return whether the leader receives messages from `node`. If the leader has sent no report, return whether any
-    other member receives messages from `node`.
-    """
+    """Return whether the leader receives messages from `node`, or, if it has sent no report, any member does."""
     leading = [report for report in reports if report.header.member_id == leader]
     for report in leading or reports:
         silent_s = SILENT_TIMEOUTS * report.settings.election_timeout

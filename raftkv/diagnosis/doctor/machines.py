@@ -30,9 +30,7 @@ IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 REMOTE: Final = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "smbfs", "ceph", "glusterfs", "lustre", "gpfs", "beegfs", "afs", "9p"}
 )
-"""Network file systems, which LMDB does not support (`lmdb.h`, "Caveats"). The names of file systems in user space
-begin with `fuse.`, such as `fuse.sshfs`.
-"""
+"""Network file systems, which LMDB does not support (`lmdb.h`, "Caveats"). In user space, the prefix is `fuse.`."""
 HISTORY_SHARE_MAX: Final = 0.5
 HISTORY_BYTES_MIN: Final = 10 << 20
 """In a database smaller than this, the doctor ignores old revisions, unless the quota is small, too."""
@@ -76,10 +74,7 @@ def _disk(report: NodeReport) -> Iterator[Finding]:
 
 
 def quantile_s(counts: Sequence[int], share: float) -> float:
-    """Estimate a quantile of the sync durations, in seconds. The estimate is the lower bound of the histogram bucket
-    that contains the quantile. `share` is the quantile, such as 0.99 for the 99th percentile. Returns 0 if there were
-    too few syncs.
-    """
+    """Return the lower bound of the bucket that contains the quantile `share`, such as 0.99; 0 for too few syncs."""
     total = sum(counts)
     if total < SYNCS_MIN:
         return 0.0
@@ -160,9 +155,7 @@ def _limits(report: NodeReport) -> Iterator[Finding]:
 
 
 def _clocks(cluster: Cluster) -> Iterator[Finding]:
-    """Compare the clocks of all members, and report a large difference. A difference between two clocks is ignored if
-    the round trip of a request can explain it.
-    """
+    """Report a large difference between two clocks, unless the round trips of the requests can explain it."""
     answered = [one for one in cluster.members if one.answer is not None]
     if not answered:
         return

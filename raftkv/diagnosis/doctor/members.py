@@ -16,9 +16,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 
 ROUND_TRIPS_A_TIMEOUT: Final = 10
-"""As in etcd, an election timeout should last at least ten round trips. If an election timeout is shorter than ten
-round trips, a late packet can start an election.
-"""
+"""As in etcd, an election timeout should last this many round trips, or a late packet can start an election."""
 ROUND_TRIP_MIN_S: Final = 0.001
 """Round trips shorter than this are never a problem."""
 NOSPACE_ENDS_AT: Final = 0.9
@@ -37,9 +35,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _missing(cluster: Cluster) -> Iterator[Finding]:
-    """Report members that do not answer. If the cluster cannot lose another voter, `quorum.py` reports the missing
-    members instead.
-    """
+    """Report members that do not answer, unless `quorum.py` does so because no other voter may fail."""
     for member in cluster.members:
         if member.answer is not None or member.trouble == OLDER or member.is_heard:
             continue
@@ -117,9 +113,7 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
-    """Return why a member has the NOSPACE alarm, and what ends it. Freeing space helps only if a running member needs
-    the space.
-    """
+    """Return the cause of a NOSPACE alarm, and its remedy. Freeing space helps only if a running member needs it."""
     name, member = cluster.name_of(node), next((one for one in cluster.members if one.node == node), None)
     is_any_full = any(
         report.storage.database_bytes_in_use >= NOSPACE_ENDS_AT * report.storage.quota_bytes

@@ -1,6 +1,4 @@
-"""Finds single hosts, disks, addresses and zones whose loss would stop the quorum, and decides whether a node may be
-stopped.
-"""
+"""Finds hosts, disks, addresses and zones whose loss would stop the quorum, and decides whether a node may stop."""
 
 from __future__ import annotations
 
@@ -32,9 +30,7 @@ _SHARING = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailureDomain:
-    """Members that can fail together, and whose loss would stop the quorum. `what` identifies the host, disk, address
-    or zone that the members share.
-    """
+    """Members that share the host, disk, address or zone `what`, and whose loss would stop the quorum."""
 
     kind: str
     what: str
@@ -42,9 +38,7 @@ class FailureDomain:
 
 
 def shared_fates(cluster: Cluster) -> list[FailureDomain]:
-    """Return each group of members that share a host, disk, address or zone, and whose loss would stop the quorum.
-    Groups that are part of a larger group found earlier are omitted.
-    """
+    """Return the failure domains, except those that are part of one found earlier."""
     found: list[FailureDomain] = []
     if not cluster.has_quorum:
         return found
@@ -60,9 +54,7 @@ def shared_fates(cluster: Cluster) -> list[FailureDomain]:
 
 
 def _shared(member: Member, kind: str) -> str:
-    """Return the host, disk, address or zone of a member, depending on `kind`. Returns an empty string if the value is
-    unknown.
-    """
+    """Return a member's host, disk, address or zone; an empty string if it is unknown."""
     if kind == "address":
         host = urlsplit(member.peer_urls[0]).hostname or "" if member.peer_urls else ""
         # Members on different hosts can have the same loopback address, so ignore loopback addresses.
@@ -114,9 +106,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _one_more_voter(cluster: Cluster) -> str:
-    """Describe how to add a voter. If there is a learner already, it must become a voter first, because a cluster adds
-    only one member at a time.
-    """
+    """Describe how to add a voter. A cluster adds one member at a time, so an existing learner comes first."""
     learner = next((one for one in cluster.members if not one.is_voter), None)
     if learner is None:
         return f"raftkv member add NAME --learner --peer-urls={cluster.peer_scheme}://HOST:2380"
@@ -157,9 +147,7 @@ def _some_of(names: list[str], count: int) -> str:
 
 
 def _if_lost(cluster: Cluster) -> str:
-    """Describe how to continue with the member that has the latest log, if the silent members never return (Raft paper,
-    5.4.1).
-    """
+    """Describe how to continue without the silent members, from the latest log (Raft paper, 5.4.1)."""
     latest = max(cluster.reports, key=lambda report: (report.last_term, report.last_index))
     name = quote(latest.name)
     stop = f"stop {name}" if len(cluster.reports) == 1 else "stop all members"
@@ -202,9 +190,7 @@ def _missing(cluster: Cluster) -> list[Member]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopVerdict:
-    """Whether a member may be stopped, and why. `is_final` is True if the answer stays the same, however long the
-    caller waits.
-    """
+    """Whether a member may be stopped, and why. `is_final` is True if waiting cannot change the answer."""
 
     may_stop: bool
     why: str
@@ -212,9 +198,7 @@ class StopVerdict:
 
 
 def may_stop(cluster: Cluster, member: Member) -> StopVerdict:
-    """Decide whether the other members can continue without this member. The answer is the same whether this member is
-    available now or not.
-    """
+    """Decide whether the others can continue without this member, whether or not it is available now."""
     if not member.is_voter:
         return StopVerdict(may_stop=True, why=f"{member.name} is not a voter")
     stuck = [one for one in cluster.members if one.is_stuck and one.node in cluster.serving]

@@ -51,12 +51,8 @@ def next_change(cluster: Cluster) -> str:
 
 
 def replacements(timeline: Timeline, now: float) -> dict[str, str]:
-    """For each unavailable member that is no longer a voter, return a text that says why. An example of such a text is
-    `n4 replaced it as a voter 12 min ago`. The result does not contain members that have reconnected.
-
-    Args:
-        timeline: the flight records of the members that answer.
-        now: current time, in seconds since 1970.
+    """Say why each missing member is no longer a voter, such as `n4 replaced it as a voter 12 min ago`. Members that
+    have reconnected are left out. `now` is in seconds since 1970.
     """
     found: dict[str, str] = {}
     for event in timeline.events:

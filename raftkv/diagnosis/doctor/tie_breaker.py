@@ -1,6 +1,4 @@
-"""Checks which members can reach the tie-breaker record, and which could use it. The tie-breaker record is stored
-outside the cluster, and lets half of the voters continue.
-"""
+"""Checks which members can reach the tie-breaker record, and which could use it to continue with half of the voters."""
 
 from __future__ import annotations
 
@@ -15,9 +13,7 @@ from raftkv.pb.report_pb2 import TieBreaker
 from raftkv.raft.tie_breaker import VOTERS_TIED
 
 SEALED_AFTER_S: Final = 60.0
-"""Time after which a new leader must have written its term to the tie-breaker's record. A leader usually needs only
-milliseconds to write its term.
-"""
+"""Time by which a new leader must have written its term to the record. It usually needs milliseconds."""
 NOT_NEEDED_YET: Final = "it is needed when the number of voters becomes even"
 
 

@@ -42,9 +42,7 @@ def absence_as_json(one: Absence) -> dict[str, Any]:
 
 
 def exchange_as_json(event: Placed) -> dict[str, Any]:
-    """Convert the record of an automatic repair to a JSON object. In an automatic repair, the cluster promotes a new
-    voter, or a member that has lost its data copies the data from the other members.
-    """
+    """Convert an automatic repair: a new voter was promoted, or a member copied its lost data from the others."""
     return {
         "at": event.at,
         "promoted": event.get("promoted", []),

@@ -23,9 +23,7 @@ BEFORE_S = 60.0
 AFTER_S = 3.0
 """Events up to this time after the new leader's election belong to the same failover."""
 STOOD_STILL_S = 0.25
-"""Minimum duration of a stall that counts as the cause of a failover, in seconds. The stall of the leader's event loop
-must also have lasted for at least half of the time in which the leader did not respond.
-"""
+"""A stall of the leader counts as the cause if it lasted this long, and at least half as long as its silence."""
 
 
 UNHEARD = "it was not heard, and heard others"
@@ -45,9 +43,7 @@ class Cause(Enum):
     STARTED = "started"
     """There was no leader before, or all nodes were started again."""
     DIED = "died"
-    """The old leader's process was killed or crashed. A process counts as killed or crashed if other nodes lost their
-    connections to it, or if it restarted without a regular stop.
-    """
+    """The old leader was killed or crashed: others lost their connections, or it restarted without a regular stop."""
     FAILED = "failed"
     """The old leader stopped because of an error, which is in its flight record."""
     STOPPED = "stopped"
@@ -61,9 +57,7 @@ class Cause(Enum):
     CUT_OFF = "cut off"
     """The old leader was running, but partitioned from the other nodes, which had a quorum."""
     NO_QUORUM = "no quorum"
-    """The old leader was running, but it had no quorum, because too few other nodes responded. The other nodes had no
-    quorum without the old leader, either.
-    """
+    """The old leader was running, but too few nodes responded. The others had no quorum without it, either."""
     SILENT = "silent"
     """The old leader stopped responding, and its flight record is unavailable."""
     HALVED = "halved"
@@ -139,9 +133,8 @@ def members_told(event: Placed) -> set[str]:
 
 
 def explain(timeline: Timeline, previous: Leadership | None, current: Leadership | None, end: int) -> Failover:
-    """Explain the failover between two leaders. `current` is None if there is no new leader yet. `end` is the position
-    in the timeline at which `current` was replaced by the next leader. If `current` was not replaced, `end` is the
-    length of the timeline.
+    """Explain the failover between two leaders. `current` is None if there is no new one yet. `end` is the position at
+    which `current` was replaced, or else the length of the timeline.
     """
     return _Explanation(timeline, previous, current, end).failover()
 
@@ -199,9 +192,7 @@ class _Explanation:
         )
 
     def _leaderless_since(self, events: Sequence[Placed]) -> float:
-        """Return the time at which the last node noticed that there was no leader. A node that was cut off earlier
-        might have noticed the loss of the leader long before the others.
-        """
+        """Return when the last node noticed that there was no leader. One that was cut off noticed much earlier."""
         since: dict[str, float] = {}
         for event in events:
             if event.kind == "leader":
@@ -215,9 +206,7 @@ class _Explanation:
     # --- why ----------------------------------------------------------------------------------------------------------
 
     def _cause(self) -> tuple[Cause, str]:
-        """Find the cause in the old leader's own flight record or, if it is not there, in the records of the other
-        nodes.
-        """
+        """Find the cause in the old leader's own flight record, or else in those of the other nodes."""
         if not self._old or self._everybody_started():
             return Cause.STARTED, ""
         if self._lost_half:
@@ -243,9 +232,7 @@ class _Explanation:
         return cause, self._direction() if cause is Cause.CUT_OFF else ""
 
     def _find_lost_half(self) -> set[str]:
-        """If the leader continued with only half of the voters, return the members that it lost; otherwise an empty
-        set.
-        """
+        """Return the members that the leader lost, if it continued with half of the voters."""
         if self._current is None or self._current.leader != self._old:
             return set()
         won = self._won()
@@ -263,9 +250,8 @@ class _Explanation:
         return next(filter(None, own), self._members)
 
     def _find_quorum_loss(self) -> Placed | None:
-        """Return the event in which the old leader stepped down because too few other nodes responded. The result is
-        None if the other nodes elected a leader without the old one, because the old leader was then partitioned from
-        them.
+        """Return the event in which the old leader stepped down because too few nodes responded; None if the others
+        elected a leader without it, because it was then partitioned.
         """
         steps = [event for event in self._of_old("step-down") if event.get("role") == "leader"]
         loss = next((event for event in steps if event.get("cause") == "no quorum"), None)
@@ -278,9 +264,7 @@ class _Explanation:
         return loss if 2 * len(others) <= len(voters) else None
 
     def _returned_after(self, loss: Placed) -> set[str]:
-        """Return the nodes that were down or hung when the old leader lost its quorum, according to the nodes' own
-        flight records.
-        """
+        """Return the nodes that, by their own records, were down or hung when the old leader lost its quorum."""
         later = [event for event in self._before if event.node != self._old and event.at >= loss.at]
         return {
             event.node
@@ -290,9 +274,7 @@ class _Explanation:
         }
 
     def _find_unresponsive(self) -> set[str]:
-        """Return the voters that did not respond when the old leader lost its quorum. Return an empty set if the flight
-        records do not show all of these voters.
-        """
+        """Return the voters that did not respond when the quorum was lost; none unless the records show them all."""
         loss = self._quorum_loss
         if loss is None:
             return set()
@@ -302,9 +284,8 @@ class _Explanation:
         return found if 2 * len(voters - found) <= len(voters) else set()
 
     def _find_last_loss(self) -> Placed | None:
-        """The old leader might have lost other members one after the other. Return the event that ended the service:
-        the old leader lost its connection to the last of the missing members. Return None if the old leader's flight
-        record does not show the loss of every missing member.
+        """Return the event that ended the service, in which the old leader lost the last of the missing members; None
+        unless its record shows the loss of each.
         """
         end = self._won() if self._lost_half else self._quorum_loss
         lost: dict[str, Placed] = {}
@@ -343,9 +324,7 @@ class _Explanation:
         return "connection refused" if "refused" in str(link) else ""
 
     def _everybody_started(self) -> bool:
-        """Return whether every member has restarted since it last followed the old leader. A member without a flight
-        record does not count as restarted.
-        """
+        """Return whether the records show that every member has restarted since it last followed the old leader."""
         everybody = self._members | {self._old}
         started: set[str] = set()
         for event in self._whole_before:
@@ -356,9 +335,7 @@ class _Explanation:
         return len(everybody) > 1 and started >= everybody
 
     def _minority(self) -> tuple[str, ...]:
-        """Return the nodes whose flight records might not show the latest leader. If the members without a flight
-        record are a quorum, they could have elected a leader among themselves.
-        """
+        """Return the nodes with a record if the other members are a quorum, and so might have elected a leader."""
         missing = self._members - self._nodes
         has_tie_breaker = any(event.kind == "tie-break" for event in self._until_new)
         # With a tie-breaker, half of the voters are sufficient.
@@ -366,26 +343,20 @@ class _Explanation:
         return tuple(sorted(self._nodes)) if missing and len(missing) >= needed else ()
 
     def _recordless(self) -> tuple[str, ...]:
-        """Return the nodes that could not reach the tie-breaker's record, unless another node reached it and won the
-        election.
-        """
+        """Return the nodes that could not reach the tie-breaker record, unless another node won with it."""
         answers = [(event.node, event.get("state")) for event in self._before if event.kind == "tie-break"]
         found = {node for node, state in answers if state == "unreachable"}
         return tuple(sorted(found)) if all(node in found for node, state in answers if state == "won") else ()
 
     def _is_dead(self) -> bool:
-        """Return whether a flight record proves that the old leader died. A restart of the old leader also proves its
-        death, if the flight record shows no regular stop before the restart.
-        """
+        """Return whether a record proves that the old leader died, as a restart without a regular stop also does."""
         starts = [*self._of_old("start"), *(event for event in self._first_words() if event.kind == "start")]
         return any(self._is_loss(event, "dead") and event.get("peer") == self._old for event in self._before) or any(
             (event.get("previous") or {}).get("ended") == "without a stop" for event in starts
         )
 
     def _stood_still(self) -> float | None:
-        """Return how long the old leader's event loop was blocked during the election, as the old leader recorded
-        afterwards.
-        """
+        """Return how long the old leader's event loop was blocked during the election, by its own record."""
         silent_s = self._silence() or 0.0
         for event in [*self._of_old("held-up"), *self._first_words()]:
             lag_s = float(event.get("lag_ms", 0)) / 1000
@@ -395,9 +366,7 @@ class _Explanation:
         return None
 
     def _first_words(self) -> Iterator[Placed]:
-        """Yield the old leader's first events after the new leader's election. The result ends with the event in which
-        the old leader restarts, requests votes or follows another leader.
-        """
+        """Yield the old leader's events after the election, until it restarts, requests votes or follows a leader."""
         for event in self._after:
             if event.node == self._old:
                 yield event
@@ -405,9 +374,7 @@ class _Explanation:
                     return
 
     def _sickness(self) -> str:
-        """Return why the old leader was unhealthy, according to its last health report, which might be older than its
-        leadership.
-        """
+        """Return the problem in the old leader's last health report, which might be older than its leadership."""
         for event in reversed(self._until_new):
             if event.node == self._old and event.kind in ("health", "start"):
                 severity = event.get("severity")
@@ -451,9 +418,7 @@ class _Explanation:
         return None if heard_ms is None else float(heard_ms) / 1000
 
     def _unheard(self) -> float:
-        """Return for how many seconds the old leader had received no messages from a quorum at the time of the new
-        leader's election. Return 0 if the old leader's flight record does not show this duration.
-        """
+        """Return how long the old leader had had no messages from a quorum at the election; 0 if that is unknown."""
         for event in [*self._of_old("step-down"), *self._first_words()]:
             if event.kind == "step-down" and event.get("cause") == "no quorum" and self._current:
                 heard_ms = sorted(float(ms) for ms in (event.get("heard_ms") or {}).values() if ms is not None)
@@ -464,9 +429,7 @@ class _Explanation:
         return 0.0
 
     def _first_poll(self) -> Placed | None:
-        """Return the event in which the new leader first requested votes after the loss of the old leader. If the new
-        leader has no flight record, return the event in which another node first requested votes.
-        """
+        """Return the new leader's first request for votes, or another node's if the new leader has no record."""
         polls = [event for event in self._before if event.kind == "campaign" and self._is_lasting(event)]
         polls = [event for event in polls if event.get("cause") not in ("transfer", "pre-votes")]
         own = [event for event in polls if self._current and event.node == self._current.leader]
@@ -522,9 +485,7 @@ class _Explanation:
                 return False
 
     def _is_relevant(self, event: Placed) -> bool:
-        """Return whether an event is relevant to the change of the leader. `event` was recorded between the first sign
-        of trouble and the new leader's election.
-        """
+        """Return whether an event between the first sign of trouble and the election belongs to the failover."""
         match event.kind:
             case "peer":
                 return self._is_loss(event, "lost") or self._is_loss(event, "dead")
@@ -550,8 +511,8 @@ class _Explanation:
         return event.kind == "peer" and event.get("state") == state and event.get("peer") in self._gone
 
     def _is_lasting(self, event: Placed) -> bool:
-        """Return whether the node that recorded `event` lost the old leader for good. Return False if the node later
-        reconnected to the old leader, or followed the old leader again. Return True if the old leader has restarted.
+        """Return whether the node of `event` lost the old leader for good: it did not reconnect to it or follow it
+        again, unless the old leader had restarted.
         """
         behind = False
         for later in self._whole_before:

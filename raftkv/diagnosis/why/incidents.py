@@ -15,9 +15,7 @@ from raftkv.diagnosis.why.timeline import Placed, Timeline
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Absence:
-    """A time during which a member was down. `back_at` is None if the member is still down. `how` is `died`, `stopped`
-    or `failed`.
-    """
+    """A time during which a member was down; until now if `back_at` is None. `how`: `died`, `stopped` or `failed`."""
 
     node: str
     began_at: float
@@ -25,9 +23,7 @@ class Absence:
     how: str
     detail: str = ""
     is_end_told: bool = False
-    """Whether the description of a failover already says how this member went down. For a member whose failure is
-    already described, the report adds only a line about the member's return.
-    """
+    """Whether a failover already says how this member went down, so that only its return is reported."""
 
     @property
     def at(self) -> float:
@@ -103,9 +99,7 @@ def _tells_of_return(failover: Failover, absence: Absence) -> bool:
 
 
 def _leaderships(events: Sequence[Placed]) -> list[Leadership]:
-    """Return the leaders of all terms. The time of an election comes from the new leader's own flight record, if that
-    is available.
-    """
+    """Return the leaders of all terms. The time of an election comes from the winner's record, if available."""
     found: dict[int, Leadership] = {}
     for position, event in enumerate(events):
         if event.kind != "leader":

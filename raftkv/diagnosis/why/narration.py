@@ -38,9 +38,7 @@ _REASONS = (
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One line of a report. `contradicts` is True if the time of the line contradicts the order of the lines. Messages
-    between nodes can prove an order that contradicts the nodes' clocks.
-    """
+    """One line of a report. `contradicts` is True if its time contradicts the order that messages prove."""
 
     at: float
     text: str
@@ -148,9 +146,7 @@ def absence(one: Absence) -> str:
 
 
 def story(failover: Failover) -> list[Line]:
-    """Return the lines that describe the course of a failover. If several nodes have observed the same thing, their
-    observations form one line.
-    """
+    """Describe the course of a failover. What several nodes have observed forms one line."""
     told: set[int] = set()
     lines = _last_word(failover)
     events = failover.events
@@ -180,9 +176,7 @@ def story(failover: Failover) -> list[Line]:
 
 
 def _last_word(failover: Failover) -> list[Line]:
-    """Return a line about the old leader's last message before it stopped responding. No node records the moment at
-    which a leader stops responding, so this time is computed from later events.
-    """
+    """Return a line about the old leader's last message. No node records its time, so later events supply it."""
     if failover.outage_s is None or failover.cause not in _SILENCES or failover.began_at >= failover.events[0].at:
         return []
     if failover.detail == DEAF or failover.cause is Cause.NO_QUORUM:
@@ -300,9 +294,7 @@ def _verdict(answer: Placed) -> str:
 
 
 def sentence(event: Placed) -> str:
-    """Return a sentence that describes an event of any kind. For an unknown kind of event, the sentence lists all
-    fields.
-    """
+    """Describe any event in a sentence. For an unknown kind, it lists all fields."""
     again = event.get("again")
     text = _TELLERS.get(event.kind, _unknown)(event)
     return f"{text} (and {counted(again, 'more time', 'more times')})" if again else text

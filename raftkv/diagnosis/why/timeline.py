@@ -1,18 +1,14 @@
 """Merges the flight records of several nodes into one timeline that agrees with the order of all messages.
 
-Each node records events with its own clock. Clocks can differ by more than a failover takes, so clocks alone cannot
-decide the order of events. Three facts about the order of events are certain. The events of one node are in the order
-in which the node recorded them. A vote is granted after it was requested, and counted after it was granted. Other nodes
-know a leader only after its election.
+Clocks can differ by more than a failover takes, so they cannot decide the order of events. Three facts are certain:
+the events of one node are in their recorded order; a vote is requested, then granted, then counted; and other nodes
+follow a leader only after its election.
 
-The recorded times of a vote request and its answer also limit the possible difference between two clocks. For example,
-node A requests a vote at 10.0 s and receives the vote at 10.2 s, according to A's clock. If node B grants this vote at
-15.0 s according to B's clock, B's clock is ahead by 4.8 to 5.0 s. The program that collects the flight records adds its
-own measurements of the clocks. The timeline does not correct any times if the difference between two clocks might be
-zero. If the clocks of A and B certainly differ, the timeline corrects B's times, and reports the difference. The
-correction is the average of the smallest and the largest possible clock difference. If the clock difference was
-measured several times, the timeline uses the measurement that is nearest to the event. If an event's corrected time
-still contradicts the order of messages, the messages decide its position, and the event is marked.
+Votes also limit the difference between two clocks. If A requests a vote at 10.0 s and receives it at 10.2 s by its own
+clock, and B grants it at 15.0 s by B's clock, then B's clock is 4.8 to 5.0 s ahead. The program that collects the
+records adds its own measurements. If such a range excludes zero, the timeline corrects B's times by its middle, using
+the measurement nearest to each event, and reports the difference. If a corrected time still contradicts the messages,
+they decide the position of the event, and it is marked.
 """
 
 from __future__ import annotations
@@ -30,9 +26,7 @@ if TYPE_CHECKING:
     from raftkv.pb.flight_pb2 import RecordResponse
 
 CONTRADICTION_S = 0.0005
-"""An event is marked if its time is more than this number of seconds before the time of an earlier event in the
-timeline.
-"""
+"""An event is marked if its time is more than this before that of an earlier event in the timeline."""
 NEIGHBOURS = 8
 READER = ""
 """Measurements of clock differences use this empty name for the program that collects the flight records."""
@@ -40,9 +34,7 @@ READER = ""
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One event in a node's flight record. `at` is the time according to the node's own clock. The other fields of an
-    event are described in `raftkv.node.health.flight_record`.
-    """
+    """One event, at the time `at` by its node's clock. `raftkv.node.health.flight_record` describes the fields."""
 
     node: str
     run: int
@@ -102,9 +94,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """An event in the timeline. `at` is the time of the event, after the correction for its node's clock. If
-    `contradicts` is True, the event's time contradicts its position in the timeline.
-    """
+    """An event in the timeline, at its corrected time. `contradicts` is True if that contradicts its position."""
 
     event: Event
     at: float
@@ -215,9 +205,7 @@ def merge(records: Sequence[Record]) -> Timeline:
 
 
 def _with_names(records: Sequence[Record]) -> list[Record]:
-    """Replace the member IDs in flight records by names. If an event was recorded before a member's name was known, it
-    contains the member's ID instead of the name.
-    """
+    """Replace member IDs by names. An event contains an ID if it was recorded before the name was known."""
     named_later = (event for record in records for event in record.events if event.kind == "named")
     names = {str(event.get("member")): str(event.get("name")) for event in named_later}
     names |= {record.member_id: record.node for record in records if record.member_id}
@@ -336,9 +324,7 @@ def _ordered(records: Sequence[Record], placed: Mapping[tuple[str, int, int], Pl
 
 
 def _clock_bounds(records: Sequence[Record]) -> dict[tuple[str, str], list[Bounds]]:
-    """For each pair of nodes, return the measured differences between the two nodes' clocks. A positive difference
-    means that the second node's clock is ahead. Each measurement also contains its time on the second node's clock.
-    """
+    """For each pair of nodes, return measurements of how far the second clock is ahead, timed by that clock."""
     bounds: dict[tuple[str, str], list[Bounds]] = defaultdict(list)
     for (candidate, voter), exchanges in _exchanges(records).items():
         for exchange in exchanges:
@@ -363,9 +349,7 @@ def _correction(samples: Sequence[Bounds], at: float) -> float:
 def _corrections(
     records: Sequence[Record], bounds: Mapping[tuple[str, str], Sequence[Bounds]]
 ) -> tuple[str, dict[str, list[Bounds]]]:
-    """For each node, return how far its clock is ahead of the reference clock, which is the clock that agrees with most
-    others.
-    """
+    """Return how far each node's clock is ahead of the one that agrees with most others."""
     nodes = sorted(record.node for record in records)
     if not nodes:
         return "", {}
@@ -383,9 +367,7 @@ def _corrections(
 def _against(
     reference: str, node: str, bounds: Mapping[tuple[str, str], Sequence[Bounds]], nodes: Sequence[str]
 ) -> list[Bounds]:
-    """Return the bounds of the difference between two nodes' clocks, from messages between the two nodes, or between
-    each of them and a third node.
-    """
+    """Return the bounds of the difference between two clocks, measured directly or through a third node."""
     samples = list(bounds.get((reference, node), ()))
     for third in (READER, *nodes):
         near = bounds.get((reference, third), ())
@@ -396,9 +378,7 @@ def _against(
 
 
 def _nearest(samples: Sequence[Bounds], at: float) -> Bounds:
-    """Return the measurement of a clock difference that is nearest to the time `at`. If several measurements are about
-    equally near to `at`, return the most precise measurement.
-    """
+    """Return the measurement that is nearest to the time `at`; of about equally near ones, the most precise."""
     position = bisect_left(samples, at, key=_at)
     around = samples[max(0, position - NEIGHBOURS) : position + NEIGHBOURS]
     return min(around, key=lambda sample: (round(abs(sample.at - at), 1), sample.high - sample.low))

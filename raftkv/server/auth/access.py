@@ -1,9 +1,7 @@
-"""The permissions that callers need for each gRPC method. The server does not start if a method has no entry in the
-table of permissions.
+"""The permissions that each gRPC method needs. The server does not start if the table lacks a method.
 
-If authentication is on, the permission for the method is checked when a call arrives. Permissions for keys are checked
-by the state machine, for every command and read (`raftkv.state.auth.judging`, `raftkv.state.machine.read_judge`). For
-methods that read or write keys, the table of permissions only requires a login.
+They are checked when a call arrives. Methods for keys need only a login here, because the state machine checks the
+permissions for keys (`raftkv.state.auth.judging`, `raftkv.state.machine.read_judge`).
 
 Source: etcd 3.7's handlers, and its security advisories.
 """
@@ -33,12 +31,8 @@ class Access(Enum):
 PREDEFINED_ROLES: Final[Mapping[Access, str]] = MappingProxyType(
     {Access.MONITOR: "raftkv-monitor", Access.BACKUP: "raftkv-backup"}
 )
-"""Names of roles that give access to certain gRPC methods. The role `root` also gives access to the methods of all
-other roles.
-
-An administrator must create a role such as `raftkv-backup` before users can have it, and the role is replicated like
-any other. A role such as `raftkv-backup` has no effect at a member whose older version of raftkv does not support this
-role.
+"""Roles that, besides `root`, give access to certain methods. An administrator must create them like any other role.
+They have no effect at a member of an older version that lacks them.
 """
 
 _KEYS, _ROOT, _MEMBERS = Access.BY_KEYS, Access.ROOT, Access.MEMBERS

@@ -78,8 +78,7 @@ class Gate:
         self._read: dict[str, tuple[Caller, float]] = {}
         """Signed tokens that were already verified, each with its user and its expiry time."""
         self._digests: dict[str, bytes] = {}
-        """Digests of valid tokens. Tokens of unknown callers are not cached, because anybody can send many long tokens.
-        """
+        """Digests of valid tokens. Others are not cached, because anybody can send many long ones."""
         self._used: dict[bytes, None] = {}
         self._unneeded: set[bytes] = set()
         """Digests of tokens that clients sent while authentication was off, as a quorum has confirmed. Such a token never
@@ -89,12 +88,10 @@ class Gate:
         self._local_tokens = LocalTokens(token_ttl_s, clock=clock)
 
     def find(self, call: Call | PendingCall, access: Access) -> Caller | None:
-        """Return the `Caller` who has sent `call`. Return None if this node does not know the caller's login, or if the
-        caller may not call methods that require `access`.
+        """Return the caller; None if this node does not know the login, or if the caller lacks `access`.
 
-        If authentication is off, everybody may make every call. However, authentication might have been enabled a
-        moment ago, and this node has not applied it yet. The caller is therefore the user in the client's certificate,
-        if there is one, and a new login token must be confirmed by a quorum.
+        If authentication is off, everybody may make every call, but this node might not have applied yet that it was
+        enabled. A client certificate therefore still names the caller, and a quorum must confirm a new token.
         """
         if not self._users().is_on:
             if not (call.metadata and (token := token_in(call.metadata))):
@@ -106,11 +103,10 @@ class Gate:
             return None
 
     async def admit(self, call: Call, access: Access, *, hold_s: float) -> Caller:
-        """Return the user who has sent `call`, if this user may call methods with this access.
+        """Return the caller, who must have `access`.
 
-        Before a caller is refused, this node waits until a quorum has confirmed that the node has the latest users and
-        tokens. The time limit for the confirmation by a quorum is half of `hold_s`, so that time remains for the call
-        itself.
+        Before a refusal, a quorum confirms that this node has the latest users and tokens. That may take half of
+        `hold_s`, so that time remains for the call itself.
 
         Raises:
             InvalidArgument: the caller has not logged in.
@@ -135,8 +131,7 @@ class Gate:
         return caller
 
     async def newest_users(self, *, hold_s: float) -> tuple[UserTable, bool]:
-        """Return the table of users for checking a new login, and whether a quorum has confirmed that this table is
-        current.
+        """Return the users for checking a new login, and whether a quorum has confirmed that they are current.
 
         Raises:
             Unavailable: this member has been without a quorum for too long.
@@ -151,9 +146,7 @@ class Gate:
             raise Unavailable(USERS_OUTDATED, outcome=Outcome.NOT_APPLIED)
 
     def issue_local_token(self, caller: Caller) -> str:
-        """Return a login token that is valid at this member only. Without a quorum, a token cannot be recorded in the
-        log.
-        """
+        """Return a token that is valid at this member only, because the log cannot record one without a quorum."""
         return self._local_tokens.issue(caller)
 
     async def keep_users_fresh(self) -> None:
@@ -234,11 +227,7 @@ class Gate:
 
 
 def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
-    """Create the object that authenticates the clients of a node.
-
-    Raises:
-        ConfigError: the audit log cannot be written, or the keys for signed tokens are invalid.
-    """
+    """Raises ConfigError if the audit log cannot be written, or if the keys for signed tokens are invalid."""
     return Gate(
         node,
         users=lambda: machine.records.users,
@@ -260,9 +249,7 @@ def _signed_tokens(flag: str) -> JsonWebTokens | None:
 
 
 def token_in(metadata: Metadata) -> str:
-    """Return the login token in the metadata of a call; an empty string if there is none. The header `token` has
-    precedence over the header `authorization`.
-    """
+    """Return the token in the header `token`, or else in `authorization`; an empty string if there is none."""
     found = ""
     for name, value in metadata:
         if name == "token" and isinstance(value, str):

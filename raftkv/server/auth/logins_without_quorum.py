@@ -24,20 +24,15 @@ from raftkv.state.auth import Caller
 from raftkv.state.auth.tokens import digest_of
 
 UNCONFIRMED_S_MAX: Final = 24 * 3600.0
-"""A member without a quorum accepts logins for at most this number of seconds. The time begins when a quorum last
-confirmed the member's list of users, or when the member started.
-"""
+"""A member accepts logins for this long after its start, or after a quorum last confirmed its users."""
 RECONNECT_S: Final = 2.0
-"""If the quorum is lost, requests wait this number of seconds for its return, because most interruptions are shorter.
-Without this delay, a short interruption could make a member refuse a valid login token that the member has not received
-yet.
+"""Requests wait this long for a lost quorum. Most interruptions are shorter, and must not make a member refuse a valid
+token that it has not received yet.
 """
 RETRY_S: Final = 0.05
 TOKEN_BYTES: Final = 24
 LOCAL_TOKENS_MAX: Final = 10_000
-"""Maximum number of login tokens that are valid only at this member. If there are too many tokens, a new token replaces
-the one that was unused for the longest time.
-"""
+"""Beyond this number, a new local token replaces the least recently used one."""
 
 
 class UserFreshness:
@@ -52,9 +47,7 @@ class UserFreshness:
         self._clock = clock
         self._confirmed_at = clock()
         self._lost_at: float | None = None
-        """Time at which this member first failed to reach a quorum after the last confirmation, on the event loop's
-        clock.
-        """
+        """Time of the first failure to reach a quorum since the last confirmation, on the event loop's clock."""
         self.is_outdated = False
 
     async def confirm(self, *, timeout_s: float) -> bool:
@@ -82,19 +75,13 @@ class UserFreshness:
 
 
 class LocalTokens:
-    """Login tokens that are valid at this member only.
-
-    Args:
-        ttl_s: how long a token is valid after its last use, in seconds.
-    """
+    """Login tokens that are valid at this member only, for `ttl_s` after their last use."""
 
     def __init__(self, ttl_s: float, *, clock: Callable[[], float]) -> None:
         self._ttl_s = ttl_s
         self._clock = clock
         self._used: OrderedDict[bytes, tuple[Caller, float]] = OrderedDict()
-        """Maps the digest of each token to the token's user and the time of its last use. The token that was unused for
-        the longest time comes first.
-        """
+        """The user and the last use of each token, by digest, the least recently used first."""
 
     def issue(self, caller: Caller) -> str:
         """Return a new login token for a user who has sent the right password."""

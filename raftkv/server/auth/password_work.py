@@ -34,9 +34,7 @@ class PasswordWork:
         return await self.run(partial(passwords.is_right, password, kept))
 
     async def run(self, work: Callable[[], T]) -> T:
-        """Run the function `work` on a thread for password hashes. Raises ResourceExhausted if too many passwords wait
-        to be hashed.
-        """
+        """Run `work` on one of the threads. Raises ResourceExhausted if too many passwords are waiting."""
         if self._under_way >= WAITING_MAX:
             raise ResourceExhausted(TOO_MANY_REQUESTS)
         self._under_way += 1

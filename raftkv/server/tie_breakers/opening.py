@@ -19,12 +19,11 @@ _FLAGS = ("--tie-breaker-trusted-ca-file", "--tie-breaker-cert-file", "--tie-bre
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """Credentials for a tie-breaker record that is stored in another etcd or raftkv cluster. Credentials for S3 come
-    from the variables and files of the AWS command line.
+    """Credentials for a record in another etcd or raftkv cluster. Those for S3 come from botocore.
 
     Attributes:
         tls: CAs that verify the other cluster, and the client certificate.
-        login_file: file with a user's login, in the form `NAME:PASSWORD`. The login file is read again for each login.
+        login_file: contains `NAME:PASSWORD`, and is read again for each login.
     """
 
     tls: ClientTls | None = None
@@ -45,17 +44,10 @@ class Credentials:
 
 
 def open_record(text: str, *, cluster_id: int, record_id: int, credentials: Credentials) -> Record:
-    """Open a tie-breaker record. A connection is opened when the record is first used. The caller must close the
-    record.
+    """Open a tie-breaker record, which connects at its first use. The caller must close it.
 
-    Args:
-        text: address of the record, as in `--tie-breaker`.
-        cluster_id: ID of this cluster.
-        record_id: chosen at random for each new record; 0 to look for the records of a cluster that does not run.
-        credentials: login and certificates for a record in another cluster.
-
-    Raises:
-        ConfigError: the address is malformed.
+    `text` is an address as in `--tie-breaker`; a malformed one raises ConfigError. `record_id` is random for each new
+    record, and 0 to look for the records of a cluster that does not run.
     """
     address = parse_tie_breaker(text)
     name = record_name(cluster_id, record_id)
@@ -78,7 +70,7 @@ def open_record(text: str, *, cluster_id: int, record_id: int, credentials: Cred
 
 
 def record_name(cluster_id: int, record_id: int) -> str:
-    """Return the unique name of a tie-breaker record. The record's key, object name or path ends with this unique name."""
+    """Return the unique name with which the key, object name or path of a record ends."""
     return f"{cluster_id:x}-{record_id:x}"
 
 

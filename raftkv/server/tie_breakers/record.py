@@ -32,9 +32,7 @@ NOT_ATOMIC: Final = f"{NO_COMPARE_AND_SET}: it accepted two simultaneous writes 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """The content of a stored object, and its version. Every change gives the object a version that it never had
-    before.
-    """
+    """The content of an object, and its version. Every change gives it a version that it never had before."""
 
     data: bytes
     version: str
@@ -46,31 +44,22 @@ class Place(Protocol):
     """
 
     def read(self) -> Stored | None:
-        """Return the latest content of the stored object; None if the object does not exist.
-
-        Raises:
-            Unavailable: the object cannot be read.
-        """
+        """Return the latest content; None if the object does not exist. Raises Unavailable if it cannot be read."""
         ...
 
     def write(self, data: bytes, version: str | None) -> str | None:
-        """Replace the object, but only if its current version is `version`. If `version` is None, create the object if
-        it does not exist.
+        """Replace the object if its version is `version`, or create it if it does not exist and `version` is None.
 
         Returns:
-            The new version; None if nothing was written, because the object has another version.
+            The new version; None if the condition was false.
 
         Raises:
-            Unavailable: the write failed. The error's `outcome` tells whether the write might have been applied.
+            Unavailable: the write failed. Its `outcome` tells whether it might have been applied.
         """
         ...
 
     def has_neighbour(self, prefix: str) -> bool:
-        """Return whether the storage contains another record whose name begins with `prefix`.
-
-        Raises:
-            Unavailable: the names of the stored objects cannot be read.
-        """
+        """Return whether the name of any record here begins with `prefix`. Raises Unavailable if listing fails."""
         ...
 
     def close(self) -> None:
@@ -87,21 +76,15 @@ class DoubtfulPlace(Place, Protocol):
         ...
 
     def undo_creation(self) -> None:
-        """Delete the object, but only if `write` of this instance has created it.
-
-        Raises:
-            Unavailable: the object might still exist.
-        """
+        """Delete the object if this instance has created it. Raises Unavailable if it might still exist."""
         ...
 
 
 class Record:
     """Implements `raftkv.node.tie_breaker.TieBreakerPort`.
 
-    Reading or writing a tie-breaker record might hang, for example if the record is on a file server that is down.
-    Therefore all requests to the record run on one separate thread, and the node never has to wait for this thread. The
-    thread executes only one request at a time. Even a cancelled request must end before the thread begins the next
-    request.
+    A request might hang, for example on a file server that is down, so all requests run on a thread for which the node
+    never has to wait. They run one at a time: even a cancelled request must end before the next one begins.
     """
 
     def __init__(self, place: Place, *, cluster_id: int, record_id: int) -> None:
@@ -123,11 +106,7 @@ class Record:
         await self._on_thread(lambda: self._create(first))
 
     async def has_cluster(self) -> bool:
-        """Return whether the cluster has a record at this address, no matter which random ID the record has.
-
-        Raises:
-            Unavailable: the names of the records cannot be read.
-        """
+        """Return whether the cluster has a record here, with any random ID. Raises Unavailable if listing fails."""
         return await self._on_thread(lambda: self._place.has_neighbour(f"{self._ids['cluster']}-"))
 
     async def close(self) -> None:
@@ -179,9 +158,7 @@ class Record:
             is_fresh = True  # This node knew only an outdated version of the record, so read the record again.
 
     def _create(self, first: TieBreakerRecord) -> None:
-        """Create the record, and check that its storage rejects a write that expects another version of the record. The
-        check of the storage is needed because some servers ignore conditions that they do not support.
-        """
+        """Create the record, and check its storage: some servers ignore conditions that they do not support."""
         place, data = self._place, self._encode(first)
         try:
             draft = place.write(data + b" ", None)
@@ -245,11 +222,7 @@ def _race(place: DoubtfulPlace, data: bytes, end: float) -> str:
     """Let two connections replace the same version at once, repeatedly until the monotonic time `end`. Some servers
     test the condition first and store the object later, which writes in sequence cannot show.
 
-    Returns:
-        The last version as a read reports it, because other members get their versions from reads.
-
-    Raises:
-        Unavailable: both writes of a race succeeded, or the server failed.
+    Returns the last version as a read reports it, because other members get their versions from reads.
     """
     first, second = place.rivals()
     with closing(_Racer(first)) as one, closing(_Racer(second)) as other:

@@ -4,11 +4,9 @@
     `DIRECTORY/NAME/8`      is the current version.
     `DIRECTORY/NAME/.…`     is a new version that is not complete yet.
 
-Each version of the record is a file whose name is the number of the version. A writer first writes the new version
-completely to a temporary file. Then the writer creates a hard link to the temporary file. The name of the hard link is
-the number of the new version. Readers therefore never read an incomplete record. Creating a hard link fails if the name
-exists already, on NFS as well (open(2), O_EXCL). If two writers try to create the same version, one of them therefore
-fails.
+A writer completes a temporary file, and then creates a hard link to it, named by the number of the new version. Readers
+therefore never see an incomplete record. Creating a link fails if its name exists, on NFS as well (open(2), O_EXCL), so
+only one writer can create each version.
 """
 
 from __future__ import annotations
@@ -29,9 +27,7 @@ KEPT: Final = 8
 
 
 class SharedDirectory:
-    """Implements `Place`. The shared directory must exist, so that nothing is written to the local disk if the file
-    server is not mounted.
-    """
+    """Implements `Place`. The directory must exist, so that a missing mount does not lead to the local disk."""
 
     def __init__(self, directory: Path, name: str) -> None:
         self._parent = directory
@@ -99,9 +95,7 @@ class SharedDirectory:
             draft.unlink(missing_ok=True)
 
     def _refresh(self) -> None:
-        """Create and remove a temporary file. Creating a file shows whether this host may write to the directory. After
-        creating a file, an NFS client also reads the list of files from the server again.
-        """
+        """Create and remove a file. This tests the permission to write, and makes an NFS client list the files anew."""
         draft = self._draft()
         draft.touch(exist_ok=False)
         draft.unlink()

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 ALWAYS_VALID: Final = 2**63 - 1
-"""Auth revision of a login with a certificate. The certificate proves who the caller is in every state of the users, so
-a change of users never makes the login invalid.
-"""
+"""Auth revision of a login with a certificate, which no change of users makes invalid."""
 
 
 class Caller(NamedTuple):

@@ -151,9 +151,7 @@ def _role_grant_permission(table: UserTable, request: rpc_pb2.AuthRoleGrantPermi
 
 
 def _role_revoke_permission(table: UserTable, request: rpc_pb2.AuthRoleRevokePermissionRequest) -> UserTable:
-    """Remove a role's permission for exactly this key range. As in etcd, a permission for a key range can only be
-    revoked as a whole, not for a part of the range.
-    """
+    """Remove a role's permission for exactly this range. As in etcd, a part of a range cannot be revoked."""
     role = _role(table, request.role)
     left = tuple(one for one in role.permissions if one[:2] != (request.key, request.range_end))
     if len(left) == len(role.permissions):

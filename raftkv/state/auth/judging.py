@@ -1,5 +1,4 @@
-"""Checks whether the caller of a command has the permissions that the command needs. The table `JUDGES` maps each kind
-of command to the function that checks the caller's permissions.
+"""Checks whether the caller of a command has the permissions for it, and raises PermissionDenied otherwise.
 
 The rules are etcd's, including fixes from versions after 3.4. `prev_kv` needs read permission. A put with a lease needs
 write permission for all keys of the lease. A txn needs the permissions for both branches, including nested txns.
@@ -20,15 +19,10 @@ from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import Rights, UserTable
 
 LeaseIsIn = Callable[[int, KeySet], bool]
-"""Function that returns whether a set of keys contains all keys that are attached to a lease. A lease that does not
-exist has no keys, so every set of keys passes this check.
-"""
+"""Returns whether a set contains all keys of a lease. A missing lease has no keys, so every set does."""
 
 
 def require_root(rights: Rights) -> None:
-    """Check that the caller has the role `root`. All functions in this module raise PermissionDenied if the caller
-    lacks a permission.
-    """
     if not rights.is_root:
         raise PermissionDenied(PERMISSION_DENIED)
 
@@ -55,8 +49,8 @@ def check_delete_range(rights: Rights, request: rpc_pb2.DeleteRangeRequest) -> N
 
 
 def check_lease(rights: Rights, lease: int, lease_is_in: LeaseIsIn) -> None:
-    """Check the right to attach a key to a lease, or to renew or revoke the lease. The caller needs write permission
-    for all keys of the lease, because attaching a key, renewing and revoking all decide how long these keys live.
+    """Attaching a key, renewing and revoking decide how long all keys of a lease live, so the caller must be allowed to
+    write them all.
     """
     if not rights.is_root and not lease_is_in(lease, rights.writes):
         raise PermissionDenied(PERMISSION_DENIED)
@@ -114,9 +108,8 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "tokens_used": None,
     }
 )
-"""Maps each kind of command to the function that checks its permissions. None means that only members of the cluster
-create this kind of command, so no permission is checked. While authentication is on, all other commands need at least a
-valid login.
+"""The check for each kind of command; None for kinds that only members create. While authentication is on, all others
+need at least a valid login.
 """
 
 

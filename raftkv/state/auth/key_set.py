@@ -22,9 +22,7 @@ class KeySet:
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]] = ()) -> None:
         borders: list[bytes] = []
-        """Sorted borders of the ranges: the start of the first range, its exclusive end, the start of the second range,
-        and so on. If the last range has no upper bound, the list contains no end for this range.
-        """
+        """Sorted starts and exclusive ends of the ranges, alternating. A last range without a bound has no end."""
         for start, end in sorted(map(_bounds, ranges), key=itemgetter(0)):
             if end is not None and end <= start:
                 continue
@@ -43,9 +41,7 @@ class KeySet:
         return bisect_right(self._borders, key) % 2 == 1
 
     def covers(self, key: bytes, range_end: bytes) -> bool:
-        """Return whether the set contains every key of a range. For an empty range, whose end is not after its start,
-        only the start is checked.
-        """
+        """Return whether the set contains every key of a range. Of an empty range, only the start is checked."""
         start, end = _bounds((key, range_end))
         at = bisect_right(self._borders, start)
         if at % 2 == 0:
@@ -53,13 +49,10 @@ class KeySet:
         return at == len(self._borders) or (end is not None and end <= self._borders[at])
 
     def holds_all(self, next_key: Callable[[bytes], bytes | None]) -> bool:
-        """Return whether this set contains every key of another set.
-
-        This method stays fast if the other set has many keys, because it reads only about one key for each range of
-        this `KeySet`.
+        """Return whether this set contains another one, of which it reads only about one key per own range.
 
         Args:
-            next_key: returns the first key of the other set at or after its argument; None if there is no such key.
+            next_key: returns the first key of the other set at or after its argument; None if there is none.
         """
         key = next_key(b"")
         while key is not None:

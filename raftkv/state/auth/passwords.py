@@ -18,9 +18,7 @@ _COST, _BLOCK, _LANES, _KEY_BYTES = 16384, 8, 1, 32
 _MEMORY_BYTES_MAX: Final = 256 << 20
 
 NOBODYS: Final = f"scrypt${_COST}${_BLOCK}${_LANES}${b64encode(bytes(SALT_BYTES)).decode()}$"
-"""Hash that no password matches, for logins with an unknown user name. A login with an unknown user name takes as long
-as a login with a wrong password, so response times do not reveal which users exist.
-"""
+"""Hash that no password matches. Checking it for an unknown user hides from response times which users exist."""
 
 
 def hashed(password: str, *, salt: bytes) -> str:

@@ -26,13 +26,11 @@ TOKENS_PER_USER_MAX: Final = 10_000
 A script that logs in for every command creates this many tokens in a minute.
 """
 USES_TOLD_IN_A_TTL: Final = 4
-"""Members report to each other which login tokens are in use. During the TTL of a token, each member sends this number
-of reports. The replicated clock advances at least this many times during the TTL of a token.
+"""Within the TTL of a token, members report the tokens in use this often, and the replicated clock advances at least
+this often.
 """
 CLOCK_EVERY_MS: Final = 60_000
-"""While login tokens exist, the leader advances the replicated clock at least once in this interval, even if all tokens
-have a long TTL.
-"""
+"""While tokens exist, the leader advances the replicated clock at least this often, however long their TTL is."""
 
 
 def digest_of(token: str) -> bytes:
@@ -50,9 +48,7 @@ class Token:
 
     @property
     def deadline_ms(self) -> int:
-        """Time at which the token expires, by the replicated clock. The expiry time includes a margin, because the
-        replicated clock might have been behind when the token's last use was recorded.
-        """
+        """Expiry by the replicated clock, with a margin, because that clock might have lagged at the last use."""
         return self.used_at_ms + self.ttl_ms + self.ttl_ms // USES_TOLD_IN_A_TTL
 
     def encode(self) -> bytes:
@@ -64,11 +60,7 @@ class Token:
 
     @staticmethod
     def decode(data: bytes) -> Token:
-        """Decode a stored token record, which `encode` has written.
-
-        Raises:
-            CorruptionError
-        """
+        """The inverse of `encode`. Raises CorruptionError."""
         try:
             record = store_pb2.TokenRecord.FromString(data)
         except DecodeError as error:
@@ -86,15 +78,10 @@ class Tokens:
         for digest, token in self._tokens.items():
             self._digests[token.caller.user].add(digest)
         self._deadlines = [(token.deadline_ms, digest) for digest, token in self._tokens.items()]
-        """Heap of all login tokens by the time at which they expire. If a token was used after it was added to the
-        heap, its time in the heap is earlier than its real expiry time.
-        """
+        """Heap of all tokens by expiry. The time of a token that was used since it was added is too early."""
         heapify(self._deadlines)
         self._uses: dict[str, list[tuple[int, bytes]]] = {}
-        """For each user who has the maximum number of tokens, a heap of these tokens by the time of their last use. If
-        a token was used again after it was added to the heap, the time in the heap is too early, but it is never too
-        late.
-        """
+        """For each user at the limit, a heap of the tokens by last use. Its times can be too early, never too late."""
         self._changed: set[bytes] = set()
         self.clock_every_ms = CLOCK_EVERY_MS
         """While login tokens exist, the leader advances the replicated clock at least once in this interval."""

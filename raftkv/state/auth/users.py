@@ -1,8 +1,4 @@
-"""The immutable table of users and roles, and the permissions that follow from it.
-
-A table contains the users, roles and permissions at one revision. Any thread can use the table, because it never
-changes.
-"""
+"""The table of users and roles, and the permissions that follow from it. It is immutable, so any thread can use it."""
 
 from __future__ import annotations
 
@@ -87,17 +83,11 @@ class UserTable:
     users: Mapping[str, User] = field(default_factory=lambda: MappingProxyType({}))
     roles: Mapping[str, Role] = field(default_factory=lambda: MappingProxyType({}))
     _rights_by_roles: dict[str, tuple[Roles, Rights]] = field(default_factory=dict, compare=False, repr=False)
-    """Cache of each user's permissions, with the roles from which they were computed. A change of users or roles
-    creates a new `UserTable`, which continues to use the same cache of permissions.
-    """
+    """Cache of each user's permissions, with the roles that they come from. Later tables share it."""
     _rights: dict[str, Rights] = field(default_factory=dict, init=False, compare=False, repr=False)
-    """Cache of each user's permissions in this `UserTable`. The permissions of a user are added to the cache when the
-    user first sends a request.
-    """
+    """Cache of each user's permissions in this table, filled at the user's first request."""
     _puts: dict[Caller, KeySet] = field(default_factory=dict, init=False, compare=False, repr=False)
-    """Cache of the keys that each caller may write. The keys of a caller are added to the cache when the caller first
-    sends a put.
-    """
+    """Cache of the keys that each caller may write, filled at the caller's first put."""
 
     def rights_of(self, caller: Caller) -> Rights:
         """Return the caller's current permissions.
@@ -122,9 +112,7 @@ class UserTable:
         return rights
 
     def may_put(self, caller: Caller, key: bytes) -> bool:
-        """Return whether the caller may write this key with a put. If the put also reads the previous value, the caller
-        needs read permission as well, which this method does not check.
-        """
+        """Return whether the caller may write this key. The read permission for `prev_kv` is not checked here."""
         writes = self._puts.get(caller)
         if writes is None:
             try:
@@ -134,9 +122,7 @@ class UserTable:
         return writes.holds(key)
 
     def _rights_of_user(self, name: str, user: User) -> Rights:
-        """Return the permissions that a user has through all of the user's roles. The permissions are cached until the
-        user's roles change.
-        """
+        """Return the permissions of all roles of a user. They are cached until these roles change."""
         if ROOT in user.roles:
             return ALL_RIGHTS
         roles = tuple(self.roles[role] for role in user.roles if role in self.roles)
