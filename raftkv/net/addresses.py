@@ -68,9 +68,9 @@ def parse_url(text: str, *, flag: str) -> str:
     if parts.scheme not in ("http", "https") or not parts.hostname or port is None or extras or is_unreadable:
         raise ConfigError(f"{flag}: {text!r} is not of the form {form}")
     if "*" in parts.hostname:
-        raise ConfigError(f"{flag}: {text!r}: for every address of this machine, the host is 0.0.0.0 or [::]")
+        raise ConfigError(f"{flag}: {text!r}: to listen on all addresses, use the host 0.0.0.0 or [::]")
     if port == 0:
-        raise ConfigError(f"{flag}: {text!r}: a port from 1 to 65535 is needed; others must know where to dial")
+        raise ConfigError(f"{flag}: {text!r}: a port from 1 to 65535 is needed, so that others can connect")
     return url_of(parts.scheme, parts.hostname, port)
 
 

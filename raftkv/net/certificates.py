@@ -50,7 +50,7 @@ class Pair:
         """
         key = serialization.load_pem_private_key(key_file.read_bytes(), password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError(f"{key_file} holds no key of an elliptic curve")
+            raise ValueError(f"{key_file} contains no elliptic-curve key")
         return cls(x509.load_pem_x509_certificates(certificate_file.read_bytes())[0], key)
 
     def issue(

@@ -100,7 +100,7 @@ class ClientTls:
         found = _Contents(*map(_contents_of, self._sources, self._names, marks))
         if found.cert is not None and found.key is not None and not _is_pair(found.cert, found.key):
             raise ConfigError(
-                f"{self._names[1]} and {self._names[2]} do not belong together: the key is of another certificate"
+                f"{self._names[1]} and {self._names[2]} do not belong together: the key belongs to another certificate"
             )
         return found
 

@@ -9,10 +9,10 @@ from typing import Final
 
 _UNTRUSTED: Final = ("issuer certificate", "self signed", "self-signed", "unable to verify the first certificate")
 _OTHER_NAME: Final = "the server's certificate is for another name or address than this one"
-_WANTS_CERTIFICATE: Final = "it wants a client certificate of an authority that it trusts"
-_NO_TLS: Final = "it answers, but speaks no TLS: http://"
+_WANTS_CERTIFICATE: Final = "it requires a client certificate from a CA that it trusts"
+_NO_TLS: Final = "it does not use TLS: try http://"
 
-HUNG_UP: Final = "it hung up"
+HUNG_UP: Final = "it closed the connection"
 """The server has closed the connection without a readable response."""
 _ERRNO: Final = re.compile(r"\[Errno (\d+)\]")
 
@@ -33,7 +33,7 @@ def reason_of(error: Exception, *, tls: bool = False) -> str:
         return _NO_TLS if (tls and "VERSION" in what) or "HTTP" in what else f"TLS failed: {what.lower()}"
     if isinstance(error, ConnectionResetError | BrokenPipeError | ssl.SSLError):
         if tls:
-            return f"{HUNG_UP}: it speaks no TLS, or {_WANTS_CERTIFICATE}, or is stopping"
+            return f"{HUNG_UP}: it does not use TLS, or {_WANTS_CERTIFICATE}, or is stopping"
         return f"{HUNG_UP} at once: it wants TLS (https://), or is stopping"
     if isinstance(error, OSError):
         # For each address that was tried, the text of asyncio's exception contains the address and an error number. If
@@ -56,5 +56,5 @@ def _alert(reason: str) -> str:
 
 def _invalid(why: str) -> str:
     if any(words in why for words in _UNTRUSTED):
-        return f"the server's certificate is of an authority that is not trusted here ({why})"
+        return f"the server's certificate is from a CA that is not trusted here ({why})"
     return f"the server's certificate is not valid: {why}"

@@ -44,7 +44,7 @@ def parse_tie_breaker(text: str, *, flag: str = "--tie-breaker") -> TieBreakerAd
     """Raises ConfigError if the address is malformed, without quoting one that might contain a password."""
     if "@" in text:
         raise ConfigError(
-            f"{flag}: a user name or password is not allowed in the address; --tie-breaker-login-file names a file"
+            f"{flag}: a user name or password is not allowed in the address; use --tie-breaker-login-file"
         )
     if len(text.encode()) > ADDRESS_BYTES_MAX or not text.isprintable():
         raise ConfigError(
@@ -64,7 +64,7 @@ def parse_tie_breaker(text: str, *, flag: str = "--tie-breaker") -> TieBreakerAd
                 raise ConfigError(f"{flag}: {text!r} is not of the form file:///DIRECTORY")
             return TieBreakerAddress(Kind.DIRECTORY, rest.rstrip("/"))
         case _:
-            raise ConfigError(f"{flag}: {text!r} is no address of a record; {ALLOWED}")
+            raise ConfigError(f"{flag}: {text!r} is not the address of a tie-breaker record; {ALLOWED}")
 
 
 def _parse_etcd(text: str, flag: str) -> TieBreakerAddress:

@@ -106,11 +106,11 @@ class TlsConfig:
             if getattr(self, name) and not self.wants_client_certificates:
                 whose = "peers'" if self.is_for_peers else "clients'"
                 raise ConfigError(
-                    f"{self.flag(name)}: looks at {whose} certificates; {self.flag('trusted_ca_file')} is needed to ask for them"
+                    f"{self.flag(name)}: checks {whose} certificates; {self.flag('trusted_ca_file')} is needed to request them"
                 )
         if self.allowed_cn and self.client_cert_allowed_hostname:
             names = f"{self.flag('allowed_cn')} and {self.flag('client_cert_allowed_hostname')}"
-            raise ConfigError(f"{names}: allowed is one of the two")
+            raise ConfigError(f"{names}: only one of the two is allowed")
 
     def _check_versions(self) -> None:
         for flag, version in (("--tls-min-version", self.tls_min_version), ("--tls-max-version", self.tls_max_version)):
@@ -125,13 +125,13 @@ class TlsConfig:
         for suite in self.cipher_suites:
             if ALIASES.get(suite, suite) not in OPENSSL_SUITES and suite not in TLS_1_3_SUITES:
                 allowed = ", ".join((*OPENSSL_SUITES, *TLS_1_3_SUITES))
-                raise ConfigError(f"--cipher-suites: {suite!r} is not on offer; allowed are {allowed}")
+                raise ConfigError(f"--cipher-suites: {suite!r} is not supported; allowed are {allowed}")
         if self.cipher_suites and self.tls_min_version == "TLS1.3":
             raise ConfigError(
-                "--cipher-suites: TLS 1.3 has its own, all on offer; allowed with --tls-min-version TLS1.2"
+                "--cipher-suites: the cipher suites of TLS 1.3 cannot be chosen; allowed with --tls-min-version TLS1.2"
             )
         if self.cipher_suites and self.tls_max_version == "TLS1.2" and not self.openssl_suites:
-            raise ConfigError("--cipher-suites: names suites of TLS 1.3 alone, but --tls-max-version is TLS1.2")
+            raise ConfigError("--cipher-suites: lists only suites of TLS 1.3, but --tls-max-version is TLS1.2")
 
     @property
     def has_pair(self) -> bool:
@@ -151,4 +151,4 @@ class TlsConfig:
 def _check_pair(cert_flag: str, cert: Path | None, key_flag: str, key: Path | None) -> None:
     if (cert is None) != (key is None):
         given, missing = (cert_flag, key_flag) if key is None else (key_flag, cert_flag)
-        raise ConfigError(f"{given}: needs {missing} with it; allowed are both or neither")
+        raise ConfigError(f"{given}: needs {missing} as well; give both or neither")

@@ -217,7 +217,7 @@ async def test_a_refused_connection_is_reported() -> None:
             frames.settings({frames.Setting.MAX_FRAME_SIZE: 1}),
             "the server broke HTTP/2: invalid SETTINGS_MAX_FRAME_SIZE",
         ),
-        (b"", "it hung up at once: it wants TLS"),
+        (b"", "it closed the connection at once: it wants TLS"),
     ],
 )
 async def test_a_server_without_http2_is_reported_with_its_response(answer: bytes, reason: str) -> None:

@@ -19,12 +19,12 @@ def ssl_error(reason: str) -> ssl.SSLError:
 @pytest.mark.parametrize(
     ("reason", "told"),
     [
-        ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "it wants a client certificate of an authority that it trusts"),
-        ("SSLV3_ALERT_BAD_CERTIFICATE", "it wants a client certificate of an authority that it trusts"),
-        ("TLSV1_ALERT_UNKNOWN_CA", "it wants a client certificate of an authority that it trusts"),
+        ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "it requires a client certificate from a CA that it trusts"),
+        ("SSLV3_ALERT_BAD_CERTIFICATE", "it requires a client certificate from a CA that it trusts"),
+        ("TLSV1_ALERT_UNKNOWN_CA", "it requires a client certificate from a CA that it trusts"),
         ("SSLV3_ALERT_HANDSHAKE_FAILURE", "or supports none of the ciphers offered here"),
         ("TLSV1_ALERT_PROTOCOL_VERSION", "it refused the TLS handshake: protocol version"),
-        ("WRONG_VERSION_NUMBER", "it answers, but speaks no TLS"),
+        ("WRONG_VERSION_NUMBER", "it does not use TLS"),
     ],
 )
 def test_a_tls_alert_is_reported_with_its_meaning(reason: str, told: str) -> None:

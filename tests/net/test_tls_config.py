@@ -16,9 +16,9 @@ A = Path("a.pem")
 @pytest.mark.parametrize(
     ("flags", "line"),
     [
-        ({"cert_file": A}, "--cert-file: needs --key-file with it; allowed are both or neither"),
-        ({"key_file": A}, "--key-file: needs --cert-file with it; allowed are both or neither"),
-        ({"client_cert_file": A}, "--client-cert-file: needs --client-key-file with it; allowed are both or neither"),
+        ({"cert_file": A}, "--cert-file: needs --key-file as well; give both or neither"),
+        ({"key_file": A}, "--key-file: needs --cert-file as well; give both or neither"),
+        ({"client_cert_file": A}, "--client-cert-file: needs --client-key-file as well; give both or neither"),
         ({"tls_min_version": "TLS1.1"}, "--tls-min-version: 'TLS1.1' is unknown; allowed are TLS1.2, TLS1.3"),
         ({"tls_max_version": "1.3"}, "--tls-max-version: '1.3' is unknown; allowed are TLS1.2, TLS1.3"),
         (
@@ -27,11 +27,11 @@ A = Path("a.pem")
         ),
         (
             {"client_crl_file": A},
-            "--client-crl-file: looks at clients' certificates; --trusted-ca-file is needed to ask for them",
+            "--client-crl-file: checks clients' certificates; --trusted-ca-file is needed to request them",
         ),
         (
             {"client_cert_allowed_hostname": ("a",)},
-            "--client-cert-allowed-hostname: looks at clients' certificates; --trusted-ca-file is needed to ask for them",
+            "--client-cert-allowed-hostname: checks clients' certificates; --trusted-ca-file is needed to request them",
         ),
         (
             {"self_signed_cert_validity": 0},
@@ -39,11 +39,11 @@ A = Path("a.pem")
         ),
         (
             {"cipher_suites": ("TLS_AES_128_GCM_SHA256",), "tls_min_version": "TLS1.3"},
-            "--cipher-suites: TLS 1.3 has its own, all on offer; allowed with --tls-min-version TLS1.2",
+            "--cipher-suites: the cipher suites of TLS 1.3 cannot be chosen; allowed with --tls-min-version TLS1.2",
         ),
         (
             {"cipher_suites": ("TLS_AES_128_GCM_SHA256",), "tls_max_version": "TLS1.2"},
-            "--cipher-suites: names suites of TLS 1.3 alone, but --tls-max-version is TLS1.2",
+            "--cipher-suites: lists only suites of TLS 1.3, but --tls-max-version is TLS1.2",
         ),
     ],
 )
@@ -58,7 +58,7 @@ def test_an_unknown_cipher_suite_is_refused_with_the_available_ones(suite: str) 
     with pytest.raises(ConfigError) as raised:
         TlsConfig(cipher_suites=("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", suite))
     assert str(raised.value).startswith(
-        f"--cipher-suites: {suite!r} is not on offer; allowed are TLS_ECDHE_ECDSA_WITH_AES"
+        f"--cipher-suites: {suite!r} is not supported; allowed are TLS_ECDHE_ECDSA_WITH_AES"
     )
 
 

@@ -173,10 +173,10 @@ def test_a_running_cluster_can_switch_to_peer_tls(servers: Servers, tmp_path: Pa
         (("--listen-peer-urls", "https://127.0.0.1:{}"), "--listen-peer-urls: https://127.0.0.1:"),
         (("--peer-cert-file", "x.pem"), "--peer-cert-file: needs --peer-key-file with it"),
         (("--peer-cert-file", "x.pem", "--peer-key-file", "x.key"), "--peer-cert-file: x.pem: No such file"),
-        (("--peer-cert-allowed-cn", "n1"), "--peer-cert-allowed-cn: looks at peers' certificates"),
+        (("--peer-cert-allowed-cn", "n1"), "--peer-cert-allowed-cn: checks peers' certificates"),
         (
             ("--peer-crl-file", "x.pem"),
-            "--peer-crl-file: looks at peers' certificates; --peer-trusted-ca-file is needed",
+            "--peer-crl-file: checks peers' certificates; --peer-trusted-ca-file is needed",
         ),
     ],
 )

@@ -156,7 +156,7 @@ def test_a_client_with_a_revoked_certificate_gets_a_hint_about_it(guarded: Guard
 
     told = command("--endpoints", endpoint, "--cacert", str(ca.file), *pair, "--dial-timeout=5s", "get", "k")
 
-    assert told.stderr.startswith(f"Error: cannot connect to {endpoint}: it hung up")
+    assert told.stderr.startswith(f"Error: cannot connect to {endpoint}: it closed the connection")
     assert "client certificate" in told.stderr
 
 

@@ -31,7 +31,7 @@ MISTAKES: dict[str, tuple[Callable[[Site], str], Callable[[Site], Changes], str]
     "an unknown authority": (lambda site: site.secure, lambda site: {"ca_cert": site.stranger_ca}, "not trusted here"),
     "public authorities only": (lambda site: site.secure, lambda _: {"ca_cert": None}, "not trusted here"),
     "another name": (lambda site: site.misnamed, lambda _: {}, "for another name"),
-    "a server without TLS": (lambda site: site.plain.replace("http:", "https:"), lambda _: {}, "speaks no TLS"),
+    "a server without TLS": (lambda site: site.plain.replace("http:", "https:"), lambda _: {}, "does not use TLS"),
     "a server with TLS": (lambda site: site.secure.replace("https:", "http:"), lambda _: {}, "wants TLS"),
 }
 

@@ -48,7 +48,7 @@ def test_commands_and_library_trust_the_cas_named_in_the_environment(
     own = self_signed(tmp_path, "P-256")
     with serving("raftkv", tmp_path / "node", own=own) as url:
         refused = command("--endpoints", url, "--dial-timeout=300ms", "get", "soup")
-        assert "authority that is not trusted here" in refused.stderr
+        assert "CA that is not trusted here" in refused.stderr
 
         monkeypatch.setenv("SSL_CERT_FILE", str(own.cert))
         with raftkv.connect(url, timeout=WAIT_S) as kv:

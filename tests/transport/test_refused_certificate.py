@@ -28,6 +28,6 @@ async def test_a_member_with_a_refused_certificate_gets_the_reason(tmp_path: Pat
     server = TlsServer(bound, tls_of(peers, peers).context, asyncio.Protocol, "member")
     address = f"https://127.0.0.1:{bound.getsockname()[1]}"
 
-    with pytest.raises(NotConnected, match="it wants a client certificate of an authority that it trusts"):
+    with pytest.raises(NotConnected, match="it requires a client certificate from a CA that it trusts"):
         await (await dial(address, tls=tls_of(others, peers).client_context)).receive()
     server.close()

@@ -35,7 +35,7 @@ class Credentials:
         login_file = config.tie_breaker_login_file
         try:
             if login_file is not None and ":" not in login_file.read_text():
-                raise ConfigError(f"--tie-breaker-login-file: {login_file}: expected is one line, NAME:PASSWORD")
+                raise ConfigError(f"--tie-breaker-login-file: {login_file}: expected one line, NAME:PASSWORD")
         except (OSError, UnicodeDecodeError) as error:
             reason = error.strerror if isinstance(error, OSError) else "not a text file"
             raise ConfigError(f"--tie-breaker-login-file: {login_file}: {reason}") from None

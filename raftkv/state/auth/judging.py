@@ -80,7 +80,7 @@ def check_txn(rights: Rights, request: rpc_pb2.TxnRequest, lease_is_in: LeaseIsI
             case None:
                 pass  # A txn operation that contains no request changes nothing, so it needs no permission.
             case unknown:
-                raise AssertionError(f"an operation of kind {unknown} that nobody judges")
+                raise AssertionError(f"an operation of kind {unknown} has no permission check")
 
 
 Judge = Callable[[Rights, store_pb2.Command, LeaseIsIn], None]
@@ -128,4 +128,6 @@ def check_command(table: UserTable, caller: Caller, command: store_pb2.Command, 
 
 
 _OPERATIONS = {field.name for field in store_pb2.Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
-assert set(JUDGES) == _OPERATIONS, f"commands that nobody judges, or that there are not: {set(JUDGES) ^ _OPERATIONS}"
+assert set(JUDGES) == _OPERATIONS, (
+    f"commands without a permission check, or checks without a command: {set(JUDGES) ^ _OPERATIONS}"
+)

@@ -64,7 +64,7 @@ class Token:
         try:
             record = store_pb2.TokenRecord.FromString(data)
         except DecodeError as error:
-            raise CorruptionError(f"the record of a token makes no sense: {error}") from error
+            raise CorruptionError(f"a stored token is malformed: {error}") from error
         return Token(Caller(record.user, record.auth_revision), record.ttl_ms, record.used_at_ms)
 
 
