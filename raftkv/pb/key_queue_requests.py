@@ -31,15 +31,11 @@ from typing import Any, Final, Protocol
 from raftkv.pb import rpc_pb2
 
 PAGE_KEYS: Final = 10_000
-"""Maximum number of keys that one request of a search reads. A search needs several keys if other programs have stored
-keys below the queue's name.
-"""
+"""Maximum number of keys per request. A search needs more than one key if other keys are below the queue's name."""
 
 
 class FoundKey(Protocol):
-    """A key that was read from the cluster. The client's class `KeyValue` and the protobuf message `KeyValue` both
-    implement this protocol.
-    """
+    """A key that was read: the client's `KeyValue`, or the protobuf message."""
 
     @property
     def key(self) -> bytes: ...
@@ -50,9 +46,7 @@ class FoundKey(Protocol):
 
 
 Search = Generator[rpc_pb2.RangeRequest, tuple[int, Sequence[Any]], Any]
-"""A generator that yields ranges to read, and receives the revision and the keys of each response. The generator
-returns the result of the search, or None.
-"""
+"""Yields ranges to read, receives the revision and the keys of each response, and returns the result or None."""
 
 
 def prefix_of(name: bytes) -> bytes:
@@ -92,9 +86,7 @@ def owner(prefix: bytes) -> Search:
 
 
 def last_before(prefix: bytes, create_revision: int) -> Search:
-    """Find the last member that entered before `create_revision`. The response contains only the member's key, and not
-    its value.
-    """
+    """Find the key, without its value, of the last member that entered before `create_revision`."""
     request = _one_of(prefix, rpc_pb2.RangeRequest.DESCEND)
     request.max_create_revision = create_revision - 1
     request.keys_only = True
@@ -153,9 +145,7 @@ def _one_of(prefix: bytes, order: rpc_pb2.RangeRequest.SortOrder) -> rpc_pb2.Ran
 
 
 def all_members(prefix: bytes, revision: int = 0) -> Search:
-    """Find the keys of everybody who was in a queue at a revision (0: the current revision). The values of the keys are
-    not read.
-    """
+    """Find the keys, without values, of all members of a queue at a revision (0: the current one)."""
     members: list[Any] = []
     request = rpc_pb2.RangeRequest(
         key=prefix, range_end=end_of(prefix), revision=revision, limit=PAGE_KEYS, keys_only=True

@@ -1,7 +1,5 @@
-"""The paths of RPCs.
-
-RPC paths are constants, so that a client does not have to load every proto file. `tests/test_pb_current.py` compares
-the constants in this module with the paths that `services` derives from the proto files.
+"""The paths of RPCs, as constants, so that a client need not load every proto file. `tests/test_pb_current.py` compares
+them with those that `services` derives.
 """
 
 from __future__ import annotations

@@ -4,9 +4,8 @@
     call ──┼──► one read, or one submission to the log ──► a response to each call
     call ──┘
 
-No call waits for later calls. When the event loop processes calls, it combines the calls that have arrived on all
-connections into groups. Grouping makes calls so cheap that most of their time is spent on reading and writing their
-bytes.
+No call waits for later calls: the event loop groups those that have arrived on all connections. This makes calls so
+cheap that most of their time is spent on reading and writing their bytes.
 """
 
 from __future__ import annotations
@@ -31,9 +30,7 @@ from raftkv.state.auth import Caller
 log = logging.getLogger("raftkv.server")
 
 CALLS_MAX: Final = 256
-"""Maximum number of calls that are processed together as one group. The state machine's thread does other work between
-two groups of calls.
-"""
+"""Maximum number of calls in a group. The state machine's thread does other work between two groups."""
 BYTES_MAX: Final = 256 * 1024
 """Maximum total size of the requests in a group, so that no log entry becomes too large."""
 GRAIN_S: Final = 0.01
@@ -41,8 +38,8 @@ GRAIN_S: Final = 0.01
 
 T = TypeVar("T")
 _Key = tuple[Caller, int | None, type]
-"""Calls can be in the same group if they have the same caller, nearly the same deadline, and the same type of request.
-Reads and writes are in different groups, because reads must not wait for writes.
+"""Calls in a group have the same caller, nearly the same deadline, and the same type of request, because reads must not
+wait for writes.
 """
 
 Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
@@ -53,9 +50,7 @@ have no response yet.
 
 @immutable
 class Together(Generic[T]):
-    """Several requests of the same caller that are processed together. `hold_s` is the timeout in seconds that applies
-    to every request in the group.
-    """
+    """Requests of one caller that are processed together. `hold_s` is the timeout of all of them."""
 
     requests: Sequence[T]
     caller: Caller
@@ -106,9 +101,7 @@ def in_tasks(
 
 
 def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Message) -> GroupHandler[bytes]:
-    """Return the handler of a gRPC method whose request has no fields. Simultaneous calls of a method without request
-    fields get the same response.
-    """
+    """Return the handler of a method whose request has no fields, so that simultaneous calls share one response."""
 
     async def carry_out(requests: Sequence[bytes], context: Context) -> list[bytes | RequestError]:
         return [(await serve(request, context)).SerializeToString()] * len(requests)

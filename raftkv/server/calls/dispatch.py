@@ -1,6 +1,4 @@
-"""Dispatches calls to the methods of services: checks the caller, applies deadlines, serializes responses and counts
-results.
-"""
+"""Dispatches calls to the services: checks the caller, applies deadlines, serializes responses and counts results."""
 
 from __future__ import annotations
 
@@ -46,8 +44,7 @@ from raftkv.server.calls.context import Context, context_of
 from raftkv.state.auth import THE_NODE
 
 HOLD_MARGIN_S = 0.02
-"""A request that waits ends this number of seconds before the client's deadline, so that the response arrives in time.
-"""
+"""A waiting request ends this long before the client's deadline, so that the response arrives in time."""
 
 STALLED_S = 30.0
 """If a client reads nothing of a long response for this time, the server closes the connection."""
@@ -56,12 +53,10 @@ STALLED_S = 30.0
 Serve = Callable[[Any, Context], Awaitable[Any]]
 """Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
 ServeStream = Callable[[AsyncIterator[bytes], Call, Context], Awaitable[None]]
-"""Implements a gRPC method with streams in both directions. The function gets the serialized requests, and a call
-object to which it writes the serialized responses.
-"""
+"""Implements a gRPC method with streams in both directions: gets serialized requests, and writes to the call."""
 ServeMany = Callable[[Any, Context], AsyncGenerator[Any, None]]
-"""Implements a gRPC method that sends several responses to one request. Each response is a protobuf message, or the
-serialized bytes of one. The generator of responses is closed when the client disconnects or stops reading.
+"""Implements a gRPC method with several responses, each a message or its bytes. The generator is closed when the client
+disconnects or stops reading.
 """
 
 
@@ -127,8 +122,7 @@ class Services:
         assert not missing, f"no such RPC: {sorted(missing)}"
 
     async def ask(self, path: str, request: Message, *, timeout_s: float) -> Any:
-        """Call a gRPC method from within the node, without counting the call in the metrics. `ask` cannot call methods
-        that read or write keys.
+        """Call a gRPC method from within the node, uncounted in the metrics. It must not read or write keys.
 
         Raises:
             RequestError: the called method has failed.
@@ -278,9 +272,7 @@ def _hold_s(deadline: float | None, now: Callable[[], float], default_s: float) 
 
 
 def time_budget_s(left_s: float) -> float:
-    """Return how many seconds the server may spend on a request, given the client's remaining timeout. The rest of the
-    client's timeout is reserved for sending the response.
-    """
+    """Return the seconds that the server may spend of a client's remaining timeout. The rest is for the response."""
     return max(0.0, left_s - min(HOLD_MARGIN_S, left_s / 4))
 
 
@@ -306,8 +298,8 @@ class _CountingCall:
 
 
 def _counted(serve: Streaming, counts: MethodCounts, *, check: Callable[[], None]) -> Streaming:
-    """Return a function that calls `serve`, and counts its calls, requests and responses. `check` is called for each
-    request on a stream, because a stream can last longer than the caller's login.
+    """Wrap `serve`, and count its calls, requests and responses. `check` runs for each request, because a stream can
+    outlast the caller's login.
     """
 
     async def handle(requests: AsyncIterator[bytes], call: Call) -> None:
@@ -332,9 +324,7 @@ async def _each_received(
 
 
 def _status_of(error: BaseException) -> Code:
-    """Return the gRPC status with which a call ends. If a call was cancelled, its client has ended it. Unexpected
-    exceptions are bugs, and get the status UNKNOWN.
-    """
+    """Return a call's gRPC status. A cancelled call was ended by its client; any unexpected exception is a bug."""
     if isinstance(error, RequestError):
         return error.code
     return Code.CANCELLED if isinstance(error, asyncio.CancelledError) else Code.UNKNOWN

@@ -1,8 +1,6 @@
-"""Recognizes the two most frequent requests, which are a get of one key and a put without options, without parsing
-them.
+"""Recognizes the two most frequent requests without parsing them: a get of one key, and a put of a key and a value.
 
-Without this module, parsing, checking and serializing would take more than half of the time for a get or a put. All
-requests except simple gets and puts are parsed.
+Parsing, checking and serializing would take more than half of their time.
 """
 
 from __future__ import annotations
@@ -22,8 +20,8 @@ class LocalKey(bytes):
 
 
 def plain_key(raw: bytes) -> bytes | None:
-    """Return the key if a serialized RangeRequest reads one key and has no other options; otherwise None. If the
-    request is serializable, return the key as a `LocalKey`, so that the node reads the key without a quorum.
+    """Return the key if a serialized RangeRequest reads one key and has no other options; otherwise None. The key of a
+    serializable request is a `LocalKey`.
     """
     size = len(raw) - 2
     if not 0 < size < 0x80 or raw[0] != _KEY_TAG:
@@ -45,8 +43,8 @@ def has_only_key_and_value(raw: bytes) -> bool:
 
 @lru_cache(maxsize=4096)
 def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
-    """Return the tag and the length with which the field `PutRequest.value` begins if the whole field has this size. The
-    result is empty if there is no such field, or if its value has 16 KiB or more.
+    """Return the tag and length that begin a field `PutRequest.value` of this total size; nothing if there is no such
+    field, or if its value has 16 KiB or more.
     """
     sizes = [size for size in (field_bytes - 2, field_bytes - 3) if size >= 0]
     heads = [tags.PUT_VALUE + varint(size) for size in sizes if 1 + len(varint(size)) + size == field_bytes]

@@ -42,13 +42,11 @@ class Limits:
     alarms: Callable[[], Alarms] = tuple
     """Returns the active alarms of all members, according to this node's applied state."""
     is_undecided: Callable[[int], bool] = lambda _: False
-    """Returns whether this node does not know yet if all members support a cluster version
-    (`ClusterVersion.is_undecided`).
-    """
+    """Returns whether this node does not know yet if all members support a cluster version."""
 
     async def catch_up(self, node: Node, *, timeout_s: float) -> None:
-        """Call this method before the checks. If this node knows an alarm, wait until the node has applied all
-        acknowledged changes, because the alarm might have ended. Without a quorum, the alarm stays valid.
+        """Call this before the checks. During an alarm, wait until this node has applied all acknowledged changes,
+        because the alarm might have ended. Without a quorum, it stays valid.
         """
         if self.alarms():
             with suppress(Unavailable, DeadlineExceeded):
@@ -97,8 +95,8 @@ class Limits:
     def check_room(self, node: Node) -> None:
         """Check whether a write is allowed to add data to the database.
 
-        This node refuses new data at once when its own database exceeds the quota. The node also raises the alarm
-        NOSPACE (`space`), which makes the other nodes refuse new data.
+        This node refuses new data as soon as its own database exceeds the quota. It also raises the alarm NOSPACE
+        (`space`), which makes the others refuse.
 
         Raises:
             DataLoss, ResourceExhausted: see `check`.

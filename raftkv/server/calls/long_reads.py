@@ -1,13 +1,12 @@
-"""Limits the number of long operations that run at the same time. If too many long operations arrive, they wait in the
-order in which they arrived.
+"""Limits the number of long operations that run at the same time. The others wait in the order of their arrival.
 
-Reads and writes share the state machine's thread. If a thousand long reads ran at once, all of them would finish too
-late, and would delay every write. If long reads run one after the other, as many as possible finish in time. An
-operation that has waited for half of its timeout is refused, because otherwise every operation would start too late.
-While clients still have to read large responses, no long operation starts, because its result would need more memory.
+Reads and writes share the state machine's thread. If a thousand long reads ran at once, all would finish too late, and
+would delay every write. One after the other, as many as possible finish in time. An operation that has waited for half
+of its timeout is refused, because otherwise all would start too late. While clients still have to read large responses,
+none starts, because its result would need more memory.
 
-A program that reads one large page after the other uses up to a whole processor. `let_writes_pass` gives it at most half
-of the time while other clients write.
+A program that reads one large page after the other uses up to a whole processor. `let_writes_pass` gives it at most
+half of the time while other clients write.
 
 Not implemented: fairness between clients. A client that does not read its response delays the long operations of all
 other clients, until the server ends its call (`listeners/grpc_call.py`).
@@ -23,9 +22,7 @@ from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.node import Node
 
 READS_AT_ONCE: Final = 4
-"""Maximum number of long operations that run at the same time. Between two writes, the state machine's thread runs one
-part of each long operation.
-"""
+"""Maximum number of simultaneous long operations. One part of each runs between two writes."""
 UNTAKEN_BYTES_MAX: Final = 512 << 20
 LOOK_S: Final = 0.02
 PAGE_BYTES: Final = 64 << 10
@@ -34,18 +31,13 @@ PAUSE_S_MAX: Final = 0.05
 
 
 async def let_writes_pass(node: Node, read_s: float) -> None:
-    """If clients are waiting for writes, wait for as long as the last large read took.
-
-    Args:
-        node: this node.
-        read_s: duration of the read, in seconds.
-    """
+    """If clients are waiting for writes, wait for `read_s`, the duration of the last large read."""
     if node.proposals_pending:
         await asyncio.sleep(min(read_s, PAUSE_S_MAX))
 
 
 class LongReadLimit:
-    """This object is not thread-safe: use it only on the event loop.
+    """Lets a few long operations run at a time. Use it only on the event loop.
 
     Args:
         untaken_bytes: returns the size of responses that clients have not read.
@@ -57,16 +49,12 @@ class LongReadLimit:
         self._places = asyncio.Semaphore(at_once)
 
     def turn(self, hold_s: float) -> Turn:
-        """Return a context manager for one long operation. The timeout `hold_s` includes the time for which the
-        operation waits before it may start.
-        """
+        """Return a context manager for one long operation. The timeout `hold_s` includes the wait for its start."""
         return Turn(self._places, self._untaken_bytes, hold_s)
 
 
 class Turn:
-    """The permission to run one long operation. `come` waits until the operation may start, and the end of the `with`
-    block lets the next operation start.
-    """
+    """The permission to run one long operation. `come` waits for it, and the end of the `with` block passes it on."""
 
     def __init__(self, places: asyncio.Semaphore, untaken_bytes: Callable[[], int], hold_s: float) -> None:
         self._places = places

@@ -1,6 +1,4 @@
-"""Keeps track of the open streams of one service, limits their number per connection, and ends them when there is no
-leader or the server stops.
-"""
+"""Limits the open streams of one service per connection, and ends them when there is no leader or the server stops."""
 
 from __future__ import annotations
 
@@ -100,9 +98,7 @@ class OpenStreams(Generic[S]):
                     stream.end(Unavailable(NO_LEADER, outcome=self._outcome))
 
     def stop(self) -> None:
-        """End all streams, and accept no new streams, because the node stops. The clients of the ended streams continue
-        at another node.
-        """
+        """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""
         self._is_stopping = True
         for stream in list(self._streams):
             stream.end(Unavailable(STOPPED, outcome=self._outcome))

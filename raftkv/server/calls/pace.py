@@ -9,8 +9,8 @@ from collections import deque
 class Pace:
     """Lets at most `at_once` waiting tasks continue in each iteration of the event loop.
 
-    Thousands of tasks can be ready at the same time, for example when one log entry answers all their requests. If all
-    ready tasks ran in one iteration of the event loop, every other event would have to wait for thousands of tasks.
+    Thousands can be ready at the same time, for example when one log entry answers them all. If they ran in one
+    iteration, every other event would have to wait for them.
     """
 
     def __init__(self, at_once: int) -> None:
@@ -19,9 +19,7 @@ class Pace:
         self._is_running = False
 
     async def turn(self) -> None:
-        """Wait until the limit allows the calling task to continue. Tasks continue in the order in which they have
-        called this method.
-        """
+        """Wait until the calling task may continue. Tasks continue in the order of their calls."""
         loop = asyncio.get_running_loop()
         if not self._is_running:
             self._is_running = True

@@ -21,22 +21,15 @@ from raftkv.state.mvcc.work_limit import Allowance
 
 SLICE_KEYS = 100
 SLICES_AT_ONCE = 12
-"""Maximum number of slices, of `SLICE_KEYS` keys each, that are read in one step. One step is enough for most ranges.
-"""
+"""Maximum number of slices, of `SLICE_KEYS` keys each, in one step. One step is enough for most ranges."""
 BYTES_AT_ONCE = 640 * 1024
-"""One step of reading a range ends after this number of bytes, which is about the size of 500 Kubernetes objects.
-"""
+"""A step ends after this number of bytes, which is about the size of 500 Kubernetes objects."""
 STEP_S: Final = 0.005
-"""One step of reading a range also ends after this number of seconds, because comparing or sorting large values can
-take long.
-"""
+"""A step also ends after this time, because comparing or sorting large values can take long."""
 SHORT_GETS_MAX: Final = 16
-"""A request with more gets than this is executed on the state machine's thread, and not on the event loop.
-"""
+"""A request with more gets is executed on the state machine's thread, not on the event loop."""
 READ_WEIGHT = 32
-"""Cost of one step of reading a range, compared with the read of a single key. `Node.read` receives this cost as its
-argument `weight`. A step of reading takes about a millisecond if the range was not read before.
-"""
+"""The `weight` of one step for `Node.read`, in reads of a single key. A step of a new range takes about 1 ms."""
 
 
 class RangeReading:
@@ -100,7 +93,7 @@ class RangeReading:
         return self._rest is not None
 
     async def read_rest(self, node: Node, turn: Turn) -> None:
-        """Wait until the limit for simultaneous long reads allows this read, and then read the rest of the range.
+        """Wait for a turn among the long reads, and then read the rest of the range.
 
         Raises:
             Compacted: a snapshot has replaced the state during the read.

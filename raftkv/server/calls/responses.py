@@ -44,18 +44,14 @@ def header_bytes(node: Node, revision: int) -> bytes:
 
 @lru_cache(maxsize=4)
 def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
-    """Return the bytes of a response header before and after the value of its revision. The first result is a list,
-    whose index is the size of the encoded revision.
-    """
+    """Return a header's bytes before its revision, as a list by the size of the revision, and the bytes after it."""
     ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + tags.HEADER_REVISION
     after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
     return [tags.field(tags.HEADER, ids, size + len(after)) for size in range(VARINT_BYTES_MAX + 1)], after
 
 
 def answered(node: Node, response: Any) -> Any:
-    """Add the missing fields to the header of a response from the state machine. If the response is a RequestError, it
-    is raised. A large response is returned serialized, in pieces.
-    """
+    """Complete the header of the state machine's response, or raise its error. A large one is returned in pieces."""
     if isinstance(response, RequestError):
         raise response
     if isinstance(response, LargeResponse):
@@ -72,9 +68,7 @@ async def submit_command(node: Node, command: store_pb2.Command, context: Contex
 
 
 def submit_all(node: Node, commands: Together[bytes], respond: Respond) -> None:
-    """Combine the commands of several calls, and submit them to the log in one step. Each command is a serialized
-    BatchRequest.
-    """
+    """Submit the commands of several calls, each a serialized BatchRequest, to the log in one step."""
 
     def complete(answers: Any) -> None:
         if isinstance(answers, RequestError):
@@ -87,9 +81,7 @@ def submit_all(node: Node, commands: Together[bytes], respond: Respond) -> None:
 
 
 def serialized(node: Node, answers: Sequence[Any]) -> list[Any]:
-    """Add the missing fields to the headers of responses from the state machine, and serialize the responses. Errors
-    stay as they are.
-    """
+    """Complete the headers of the state machine's responses, and serialize them. Errors stay as they are."""
     if isinstance(answers, PutResponses):
         before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
         return [before[len(revision)] + revision + after for revision in map(rare_varint, answers.revisions)]
@@ -127,11 +119,8 @@ def read_bytes(
     is_short: bool = False,
     is_local: bool = False,
 ) -> None:
-    """Call `job` on the state machine's thread, and send its results as the responses to several requests. Response
-    headers are added here, because the results of `job` have no headers.
-
-    If the responses are large, `job` may answer only the first requests. If `job` has answered only the first requests,
-    it is called again for the remaining requests.
+    """Call `job` on the state machine's thread, and send its results, with headers, as the responses to several
+    requests. If the responses are large, `job` may answer only the first requests, and is called again for the rest.
     """
 
     def complete(found: Any) -> None:

@@ -12,15 +12,11 @@ from raftkv.server.calls.context import Context
 from raftkv.server.services.watch import WatchService
 
 WAITING_MAX: Final = 16
-"""Maximum number of watch responses that wait until the node reads them. If changes arrive faster than they are read,
-the watch later reads the remaining changes from the store's history.
-"""
+"""Maximum number of waiting responses. If changes arrive faster, the watch later reads the rest from the history."""
 
 
 class InnerWatch:
-    """A context manager for one stream of watches. `next` returns responses that have events, or the response that ends
-    a watch.
-    """
+    """A context manager for one stream of watches inside the node."""
 
     def __init__(self, service: WatchService, context: Context, *watches: rpc_pb2.WatchCreateRequest) -> None:
         self._service = service

@@ -1,12 +1,12 @@
-"""Waits in a queue for a lock or a leadership, on behalf of a client of etcd's Lock or Election service. The keys of a
-queue have the layout in `raftkv.pb.key_queue_requests`, which raftkv's own client uses, too. All calls that wait in the
-same queue share one watch (`queue_view`). If the lease of a waiting call expires, the call's key is deleted, and the
-call ends. (After the lease has expired, etcd's server goes on waiting, and then returns a lock that the client does not
-hold.) A call that fails while it waits deletes its key.
+"""Waits in a queue for a lock or a leadership, on behalf of a client of etcd's Lock or Election service.
 
-A client can repeat a call with the same lease while the first call ends, even at another node. The repeated call then
-finds the key of the first call, and writes it again. The first call deletes its key only if no other call has written
-the key since then. Otherwise, the repeated call could return a lock whose key is deleted a moment later.
+The keys have the layout of `raftkv.pb.key_queue_requests`, which raftkv's own client uses, too. All calls in one queue
+share a watch (`queue_view`). If the lease of a waiting call expires, its key is deleted, and the call ends. (etcd goes
+on waiting, and then returns a lock that the client does not hold.) A call that fails while it waits deletes its key.
+
+A client can repeat a call with the same lease while the first one ends, even at another node. The repeated call finds
+the key, and writes it again. The first call deletes the key only if no other has written it since. Otherwise, the
+repeated call could return a lock whose key is deleted a moment later.
 """
 
 from __future__ import annotations
@@ -35,9 +35,7 @@ from raftkv.state.auth import Caller
 SESSION_TTL_S: Final = 60
 """TTL in seconds of the lease that a request gets if it names no lease."""
 STEPS_AT_ONCE: Final = 50
-"""Maximum number of waiting calls that continue in one iteration of the event loop. Each waiting call that continues
-takes about 100 µs.
-"""
+"""Maximum number of waiting calls that continue in one iteration of the event loop, each for about 100 µs."""
 LEAVE_AGAIN_S: Final = 0.5
 """Time in seconds between two attempts to delete an entry while there is no quorum."""
 DEADLINE_TEXT: Final = "context deadline exceeded"
@@ -84,9 +82,7 @@ class KeyQueues:
         """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
         self._leaving: asyncio.Task[None] | None = None
         self._views: dict[tuple[Caller, bytes], QueueView] = {}
-        """The queues in which calls wait, by caller and prefix. Different callers do not share a `QueueView`, because
-        each caller needs the permission to read the queue.
-        """
+        """The queues in which calls wait, by caller and prefix, because each caller needs the permission to read."""
 
     async def take(
         self,
@@ -133,9 +129,7 @@ class KeyQueues:
                 return place, header
 
     async def new_lease(self, context: Context) -> int:
-        """If a request names no lease, grant a lease for it. The server does not renew a lease that it grants for a
-        lock or an election.
-        """
+        """Grant a lease for a request that names none. The server does not renew it."""
         granted = await self._leases.grant(rpc_pb2.LeaseGrantRequest(TTL=SESSION_TTL_S), context)
         return int(granted.ID)
 
@@ -189,9 +183,7 @@ class KeyQueues:
         return await self._find(lambda: requests.last_before(prefix, place.revision), context)
 
     async def _wait(self, prefix: bytes, place: QueueEntry, revision: int, deadline: float, context: Context) -> None:
-        """Wait until a change of the queue might have made this entry the first one, or might have deleted it. At
-        `revision`, another entry was before this entry in the queue.
-        """
+        """Wait until a change might have made this entry the first one, or deleted it. At `revision`, it was not first."""
         name = (context.caller, prefix)
         view = self._views.get(name)
         if view is None or view.has_ended:
@@ -246,9 +238,7 @@ class KeyQueues:
         return self._leaving
 
     async def _leave_some_at_a_time(self) -> None:
-        """Delete the queue entries of calls that have failed. The entries are deleted in small groups, because
-        thousands of calls can fail at the same time.
-        """
+        """Delete the entries of failed calls in small groups, because thousands can fail at the same time."""
         while self._ended:
             some = [self._ended.popleft() for _ in range(min(STEPS_AT_ONCE, len(self._ended)))]
             await asyncio.gather(*(self._leave(*one) for one in some))

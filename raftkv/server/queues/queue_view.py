@@ -18,8 +18,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.server.queues.inner_watch import InnerWatch
 
 EVENTS_AT_ONCE: Final = 1000
-"""Number of events that are processed in one iteration of the event loop. Processing an event takes a few microseconds.
-"""
+"""Number of events per iteration of the event loop. Each takes a few microseconds."""
 
 Read = Callable[[], Awaitable[tuple[int, list[Any]]]]
 """Returns a revision of the store, and the keys of all queue entries at this revision."""
@@ -65,8 +64,7 @@ class QueueView:
         self._following.cancel()
 
     async def wait(self, key: bytes, created: int, revision: int) -> None:
-        """Wait until the entry `key` is the first in the queue, or was deleted. The method also returns when this
-        object no longer receives the changes of the queue.
+        """Wait until the entry `key` is the first in the queue or was deleted, or until this view ends.
 
         The caller must read the queue again afterwards, because the view might lack the latest changes.
 

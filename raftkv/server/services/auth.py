@@ -1,7 +1,6 @@
 """etcd's Auth service: users, roles, permissions and logins.
 
-Changes of users and roles are replicated through the log, which contains a hash instead of each password. Each change
-of users or roles is checked when the state machine applies it.
+Changes are replicated through the log, with a hash instead of each password, and are checked when they are applied.
 """
 
 from __future__ import annotations
@@ -218,9 +217,7 @@ class AuthService:
     async def _keep_no_password(
         self, request: rpc_pb2.AuthUserAddRequest | rpc_pb2.AuthUserChangePasswordRequest, context: Context
     ) -> None:
-        """Replace the password in a request by its hash. Hashing takes time, so the password is not hashed if the
-        request will be refused anyway.
-        """
+        """Replace the password in a request by its hash. Hashing is slow, so a request to be refused skips it."""
         users = await self._node.read(lambda machine: machine.records.users, timeout_s=context.hold_s)
         is_there = request.name in users.users
         if isinstance(request, rpc_pb2.AuthUserAddRequest):
@@ -237,12 +234,7 @@ class AuthService:
         request.password = ""
 
     async def _members_know_users(self, context: Context) -> None:
-        """Wait until every member supports users and roles.
-
-        Raises:
-            FailedPrecondition: some members do not support users and roles. The error's text names the members that are
-                too old.
-        """
+        """Wait until every member supports users and roles. Raises FailedPrecondition, naming those that do not."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + min(context.hold_s, VERSION_WAIT_S)
         while self._versions.present < USERS:

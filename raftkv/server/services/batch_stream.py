@@ -1,16 +1,13 @@
-"""Serves the batches of operations that a client sends on one gRPC stream. Batches are processed in parallel, and
-answered in any order.
+"""Serves the batches that a client sends on one gRPC stream. They are processed in parallel, and answered in any order.
 
     frames ─► reader ─► a task for each batch ─► carry_out ─► its response, one at a time ─► the client
 
-The number of batches in progress on a stream is limited. A batch is in progress from its arrival until its response is
-sent. While a stream has the maximum number of batches in progress, the server reads no more batches from it. A client
-that reads nothing of a response for STALLED_S counts as disconnected. The limits on the number of batches and on slow
-clients bound the memory that one stream can use. When the client disconnects, its waiting batches are cancelled.
+A batch is in progress from its arrival until its response is sent. While a stream has the maximum number in progress,
+the server reads no more from it. A client that reads nothing of a response for STALLED_S counts as disconnected. These
+two limits bound the memory of a stream. When the client disconnects, its waiting batches are cancelled.
 
-Before the server ends a stream, it answers every batch that it has read from this stream. If a stream ends with the
-status `not-applied`, the unanswered batches were never read, and therefore not applied. If the stream breaks, the
-client does not know whether its unanswered batches were applied.
+Before the server ends a stream, it answers every batch that it has read. If the stream ends with the status
+`not-applied`, the unanswered batches were never read. If it breaks, the client does not know whether they were applied.
 """
 
 from __future__ import annotations
@@ -40,9 +37,7 @@ from raftkv.state.mvcc.responses import LARGE_BYTES
 UNDER_WAY_MAX: Final = 32
 """Maximum number of batches in progress on one stream. raftkv's own client sends at most four at a time."""
 STREAMS_PER_CONNECTION_MAX: Final = 16
-"""Maximum number of batch streams per connection. raftkv's client opens one stream for all small batches, and another
-one for each large batch.
-"""
+"""raftkv's client opens one stream for all small batches, and another one for each large batch."""
 TOO_MANY_STREAMS: Final = "raftkv: too many streams of batches: this connection has {count}, the limit"
 HOLD_MAX_S: Final = 24 * 3600.0
 """Maximum time for a batch, even if the client sends a longer timeout."""
@@ -50,9 +45,7 @@ HOLD_MAX_S: Final = 24 * 3600.0
 _TAKEN: Final = store_pb2.NumberedResponse().SerializeToString()
 
 CarryOut = Callable[[bytes, Context], Awaitable[list[bytes]]]
-"""Takes an encoded BatchRequest. Returns the pieces of an encoded BatchResponse, or raises
-RequestError.
-"""
+"""Takes an encoded BatchRequest. Returns the pieces of an encoded BatchResponse, or raises RequestError."""
 
 
 class BatchStreams:
@@ -137,9 +130,7 @@ class _Stream:
             self._reading.cancel()
 
     async def _read(self, requests: AsyncIterator[bytes]) -> None:
-        """Read batches until the client sends no more or sends invalid data. Wait while too many batches are in
-        progress.
-        """
+        """Read batches until the client sends no more, or invalid data. Wait while too many are in progress."""
         under_way = self._under_way
         try:
             async for raw in requests:
@@ -161,11 +152,7 @@ class _Stream:
             self._reading.cancel()
 
     async def _answer(self, request: store_pb2.NumberedRequest) -> None:
-        """Process a batch and send its response.
-
-        Raises:
-            DeadlineExceeded: the client does not read the response.
-        """
+        """Process a batch and send its response. Raises DeadlineExceeded if the client does not read it."""
         answer = store_pb2.NumberedResponse(number=request.number)
         encoded: Response
         try:

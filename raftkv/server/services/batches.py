@@ -35,13 +35,9 @@ from raftkv.state.mvcc.work_limit import Allowance
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
-"""Maximum total size of the responses to all range requests in a batch. Without a limit, a batch could contain
-thousands of small requests that each return a megabyte.
-"""
+"""Maximum size of all range responses in a batch, whose thousands of small requests could each return a megabyte."""
 JOB_GETS_MAX = 256
-"""Maximum number of gets that the state machine's thread executes in one step. The limit `JOB_GETS_MAX` counts the read
-of one range as `JOB_GETS_PER_RANGE` gets.
-"""
+"""Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
 _PUT_HEADS: Final = [
@@ -83,8 +79,7 @@ class StoreService:
             await asyncio.sleep(left_s)
 
     async def batch(self, raw: bytes, context: Context) -> list[bytes]:
-        """Process the operations of a batch independently of each other. Returns the serialized BatchResponse, in several
-        pieces if it is large.
+        """Process the operations of a batch independently. Returns the pieces of the serialized BatchResponse.
 
         Raises:
             InvalidArgument: the batch has more than BATCH_COMMANDS_MAX commands, and none was applied. A batch becomes
@@ -185,10 +180,9 @@ class StoreService:
     ) -> None:
         """Read the ranges of a batch in groups, and complete each group before the next one starts.
 
-        All long ranges of a batch count as one long read (`LongReadLimit`). If each long range counted separately, many
-        partly processed batches could wait for each other, and no batch would be completed. If the ranges of a batch
-        are read in several steps, only the first step needs a confirmation by a quorum. The later reading steps need no
-        new confirmation by a quorum, because they read the same state as the first step, or a newer state.
+        All long ranges of a batch count as one long read (`LongReadLimit`). Otherwise, many partly processed batches
+        could wait for each other forever. Only the first step needs a confirmation by a quorum, because later steps
+        read the same state or a newer one.
         """
         with self._turns.turn(context.hold_s) as turn:
             while positions:
@@ -221,9 +215,7 @@ def _parse(raw: bytes) -> store_pb2.BatchRequest:
 
 
 def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
-    """Parse a batch, and check the number of its commands. Because a command can be as short as two bytes, even a small
-    request can contain too many commands.
-    """
+    """Parse a batch, and check its number of commands. One can have just two bytes, so the size is no limit."""
     request = store_pb2.BatchRequest.FromString(raw)
     if len(request.commands) > BATCH_COMMANDS_MAX:
         raise InvalidArgument(TOO_MANY_COMMANDS)
@@ -231,8 +223,8 @@ def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
 
 
 def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tuple[list[int], int]]:
-    """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts. Yield each part
-    of the batch, together with the number of plain puts that would take equally long.
+    """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts. Yield each with
+    its weight in plain puts.
     """
     start = weight = 0
     for end, position in enumerate(positions):
@@ -246,10 +238,8 @@ def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tu
 
 
 def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller: Caller, room: Allowance) -> list[Any]:
-    """Read the next ranges of a batch on the state machine's thread. For a long range, this call reads only the first
-    part. If a range cannot be read, its result is a RequestError.
-
-    One call reads at least one range, and more ranges if they are cheap.
+    """Read the next range of a batch, and more if they are cheap, on the state machine's thread. Of a long range, only
+    the first part is read. The result for a range that cannot be read is a RequestError.
     """
     results: list[Any] = []
     gets = size = 0
@@ -267,8 +257,8 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
 
 
 def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
-    """Return the response to a batch. All operations of the batch share one header, and only the revision is repeated
-    for each operation. Large responses are appended without a copy, because protobuf merges concatenated messages.
+    """Return the response to a batch. Its operations share one header, and repeat only the revision. Large responses
+    are appended without a copy, because protobuf merges concatenated messages.
     """
     if isinstance(answers, PutResponses):
         revisions = map(rare_varint, answers.revisions)

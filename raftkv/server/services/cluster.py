@@ -40,9 +40,7 @@ class ClusterService:
         return {paths.MEMBER_LIST: same_answer(self.member_list, rpc_pb2.MemberListRequest())}
 
     async def member_list(self, request: rpc_pb2.MemberListRequest, context: Context) -> rpc_pb2.MemberListResponse:
-        """Return the member table. With the request field `linearizable` (etcd 3.5 and later), the member table
-        contains every change that was acknowledged before the call.
-        """
+        """Return the member table; with `linearizable` (etcd 3.5 and later), with every change acknowledged before."""
         read = self._node.read if request.linearizable else self._node.read_local
         members, version = await read(
             lambda machine: (machine.members, machine.records.cluster_version), timeout_s=context.hold_s
@@ -50,9 +48,7 @@ class ClusterService:
         return rpc_pb2.MemberListResponse(header=header(self._node, 0), members=members, clusterVersion=version)
 
     async def member_add(self, request: rpc_pb2.MemberAddRequest, context: Context) -> rpc_pb2.MemberAddResponse:
-        """Add a member with a random ID. Because of the random ID, a member that was removed and is added again is a
-        new member, even if it has the same URLs.
-        """
+        """Add a member with a random ID, so that one that was removed and is added again is new, even at the same URLs."""
         urls = _checked_urls(request.peerURLs)
         member = rpc_pb2.Member(ID=secrets.randbelow(2**64 - 1) + 1, peerURLs=urls, isLearner=request.isLearner)
         table = await self._change(store_pb2.MemberChange(add=member), context)
@@ -73,9 +69,7 @@ class ClusterService:
     async def member_update(
         self, request: rpc_pb2.MemberUpdateRequest, context: Context
     ) -> rpc_pb2.MemberUpdateResponse:
-        """Change the peer URLs of a member. New peer URLs do not affect the quorum, so they are written to the log like
-        a change of a key.
-        """
+        """Change the peer URLs of a member. They do not affect the quorum, so this is an ordinary command in the log."""
         checked = rpc_pb2.MemberUpdateRequest(ID=request.ID, peerURLs=_checked_urls(request.peerURLs))
         command = store_pb2.Command(member_update=checked)
         response: rpc_pb2.MemberUpdateResponse = await submit_command(self._node, command, context)

@@ -1,6 +1,4 @@
-"""The Drill service makes a node simulate a fault for a limited time. The Drill service is available only with
-`--enable-drills`.
-"""
+"""The Drill service makes a node simulate a fault for a limited time. It needs `--enable-drills`."""
 
 from __future__ import annotations
 
@@ -24,13 +22,9 @@ log = logging.getLogger("raftkv.server")
 
 DURATION_MAX_S = 60.0
 VOTERS_MIN = 3
-"""Minimum number of voters in a cluster in which a drill may take away a member's data. A smaller cluster could lose
-its quorum while the member has no data.
-"""
+"""A drill takes away a member's data only with this many voters. Fewer could lose their quorum meanwhile."""
 ANSWER_FIRST_S = 0.02
-"""Delay before a fault kills or pauses the process. The delay lets the node answer the drill request before the fault
-begins.
-"""
+"""Delay before a fault kills or pauses the process, so that the node can answer the request first."""
 
 
 class DrillService:
@@ -87,8 +81,8 @@ class DrillService:
         return HealResponse(healed=healed)
 
     def _lose_disk(self) -> None:
-        """Simulate the loss of the disk: stop the node, and leave an empty data directory. The old data directory is
-        renamed and kept, because it might be needed if other members fail during the drill.
+        """Stop the node, and leave an empty data directory. The old one is renamed and kept, because it might be needed
+        if other members fail during the drill.
         """
         try:
             set_aside(self._data_dir, kind="drill", reason="raftkv drill --fault lose-disk")

@@ -38,9 +38,7 @@ class ElectionService:
         return {paths.OBSERVE: self.observe}
 
     async def campaign(self, request: election_pb2.CampaignRequest, context: Context) -> election_pb2.CampaignResponse:
-        """Wait until the candidate is the leader, and then respond. If a candidate calls Campaign again, its value in
-        the election changes.
-        """
+        """Respond when the candidate is the leader. A second call of the same candidate changes its value."""
         try:
             place, header = await self._queues.take(request.name, request.lease, request.value, context)
         except RequestError as error:
@@ -110,8 +108,8 @@ class ElectionService:
     async def _leadership(
         self, name: bytes, key: bytes, revision: int, context: Context
     ) -> AsyncGenerator[election_pb2.LeaderResponse, None]:
-        """Yield the values that one leader publishes, beginning at a given revision, until its leadership ends. If
-        `key` is empty, yield the values of the next candidate that becomes the leader.
+        """Yield the values that one leader publishes from a revision on, until its leadership ends. An empty `key`
+        stands for the next candidate that becomes the leader.
         """
         prefix = key_queue_requests.prefix_of(name)
         watch = rpc_pb2.WatchCreateRequest(key=key, start_revision=revision)

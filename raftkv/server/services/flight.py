@@ -1,6 +1,6 @@
 """The Flight service returns this node's flight record, a list of events from which `raftkv why` explains failovers.
 
-`raftkv why` can read the flight record even if the cluster has no leader, or if the node's disk does not work.
+It works even if the cluster has no leader, or the node's disk does not work.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from raftkv.server.calls.responses import header
 
 BYTES_DEFAULT = 1024 * 1024
 BYTES_MAX = 2 * 1024 * 1024
-"""Maximum size of the flight record in a response, which is also the largest record that a node keeps. With this limit,
-the whole response stays below 4 MiB, which is the default limit of gRPC clients.
+"""Maximum size of the record in a response, and of the one that a node keeps. The whole response then stays below 4
+MiB, the default limit of gRPC clients.
 """
 
 

@@ -25,20 +25,17 @@ from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_readonly, is_serializable
 
 DELETES_AT_ONCE: Final = 16
-"""Maximum number of range deletions that are submitted at the same time. A range deletion in the log must be applied
-even if its client has disconnected, and it delays all later writes.
+"""Maximum number of range deletions in flight. One in the log must be applied even if its client has disconnected, and
+delays all later writes.
 """
 GROUPED_TXN_BYTES_MAX: Final = 4096
 """A transaction above this size is submitted to the log separately, so that other transactions do not wait for it."""
 GROUPED_WEIGHT_MAX: Final = 16
-"""A transaction that takes longer to apply than this number of plain puts is submitted to the log separately
-(`txn_weight`). Otherwise, the transactions of many callers could become one log entry with tens of thousands of
-operations.
+"""A transaction with a higher `txn_weight` is submitted separately. Otherwise, those of many callers could become one
+log entry with tens of thousands of operations.
 """
 LARGE_TXNS_AT_ONCE: Final = 16
-"""Maximum number of large transactions that are checked in one iteration of the event loop. Checking a large
-transaction takes up to 0.5 ms.
-"""
+"""Maximum number of large transactions that are checked in one iteration of the event loop, each in up to 0.5 ms."""
 GROUPED_READS_MAX: Final = 4
 """A transaction that reads more keys than this is answered separately, because its response can be large."""
 PIECES_MIN_BYTES: Final = 4 << 20
@@ -65,9 +62,7 @@ class KvService:
         }
 
     def grouped(self) -> dict[str, GroupHandler[Any]]:
-        """Return the handlers for requests that the node processes in groups. The node groups puts, transactions, gets
-        of a single key, and deletions of a single key.
-        """
+        """Return the handlers for requests that are grouped: puts, transactions, and gets and deletions of one key."""
         submit = partial(submit_all, self._node)
         return {
             paths.RANGE: GroupHandler(prepare_plain=plain_key, prepare=_get_of_one, carry_out=self._get_all),
@@ -144,9 +139,7 @@ class KvService:
         return None if request.range_end or self._limits.alarms() else self._checked(delete_range=request)
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
-        """Return a serialized command for a txn that writes, or the txn itself if it only reads; None if reading might
-        take long.
-        """
+        """Return a command for a txn that writes, or the txn itself if it only reads; None if it might take long."""
         if _is_short_read(request, min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
             self._limits.check_size(request.ByteSize())
             return request
@@ -183,11 +176,9 @@ class KvService:
         return await self._submit(commands, context, operations=weight)
 
     async def compact(self, request: rpc_pb2.CompactionRequest, context: Context) -> Any:
-        """With the option `physical`, respond only after this node has removed the compacted versions from its
-        database.
+        """With the option `physical`, respond only after this node has removed the compacted versions.
 
-        If the deadline passes during the removal, the outcome is unknown: the compaction is done, but old versions
-        might remain on the disk.
+        If the deadline passes meanwhile, the outcome is unknown: the compaction is done, but old versions might remain.
         """
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)
         response = await self._submit(self._checked(compaction=request), context)
@@ -232,9 +223,7 @@ def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:
 
 
 def _is_short_read(request: rpc_pb2.TxnRequest, operations_max: int) -> bool:
-    """Return whether a txn only gets a few single keys, and is so simple that no further check is needed. This function
-    takes a tenth of the time of the general checks.
-    """
+    """Return whether a txn only gets a few single keys, and can skip the general checks. This takes a tenth of their time."""
     success, failure, compares = request.success, request.failure, request.compare
     if len(success) + len(failure) + len(compares) > operations_max:
         return False

@@ -34,18 +34,14 @@ TOO_MANY_STREAMS = "etcdserver: too many lease keep-alive streams: this connecti
 STREAMS_PER_CONNECTION_MAX = 1_000
 """Maximum number of renewal streams per connection. etcd's client renews all its leases on one stream."""
 REQUESTS_WAITING_MAX = 256
-"""Maximum number of renewals on a stream that wait for a response. When the limit is reached, the server reads no more
-renewals from the stream.
-"""
+"""While this many renewals on a stream wait for a response, the server reads no more from it."""
 ID_MAX = 2**63 - 1
 
 _parse_keep_alive = rpc_pb2.LeaseKeepAliveRequest.FromString
 
 
 class _Stream:
-    """The state of one stream on which a client renews leases. The task that reads requests and the task that sends
-    responses communicate through this object.
-    """
+    """One stream of renewals, which connects the task that reads requests with the one that sends responses."""
 
     def __init__(self) -> None:
         self.is_open = True
@@ -135,9 +131,7 @@ class LeaseService:
         return answered(self._node, answer)
 
     def _grant_command(self, request: rpc_pb2.LeaseGrantRequest) -> bytes:
-        """Choose a lease ID if the client has sent none, and increase a TTL that is too short, so that all nodes apply
-        the same values.
-        """
+        """Choose a missing lease ID, and raise a TTL that is too short, so that all nodes apply the same values."""
         ttl_s = granted_ttl_s(request.TTL, min_s=self._min_ttl_s)
         lease_id = request.ID or 1 + secrets.randbelow(ID_MAX)
         self._limits.check_room(self._node)

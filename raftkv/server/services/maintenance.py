@@ -97,9 +97,7 @@ class MaintenanceService:
         )
 
     async def alarm(self, request: rpc_pb2.AlarmRequest, context: Context) -> rpc_pb2.AlarmResponse:
-        """List, raise or end alarms. The response to Alarm has a header, as in etcd 3.5, because etcdctl 3.5 uses the
-        header.
-        """
+        """List, raise or end alarms. The response has a header, as in etcd 3.5, because etcdctl 3.5 uses it."""
         if (
             request.alarm not in rpc_pb2.AlarmType.values()
             or request.action not in rpc_pb2.AlarmRequest.AlarmAction.values()
@@ -123,13 +121,11 @@ class MaintenanceService:
         return response
 
     async def defragment(self, _request: rpc_pb2.DefragmentRequest, _context: Context) -> rpc_pb2.DefragmentResponse:
-        """Shrink this node's database by returning its free pages to the file system. The response to Defragment has no
-        header, as in etcd.
+        """Return the free pages of this node's database to the file system. The response has no header, as in etcd.
 
-        During the defragmentation, the node cannot apply log entries or answer reads. A leader therefore tries to
-        transfer leadership before it defragments its data. Only one defragmentation runs at a time. The defragmentation
-        continues even if its caller has disconnected. Callers that arrive during a defragmentation share its result,
-        because the defragmentations would otherwise run one after the other.
+        Meanwhile, the node cannot apply entries or answer reads, so a leader first tries to transfer its leadership.
+        Only one defragmentation runs at a time, and it continues if its caller disconnects. Callers that arrive
+        meanwhile share its result, instead of starting one after the other.
         """
         task = self._defragmenting
         if task is None:
@@ -156,11 +152,9 @@ class MaintenanceService:
         return rpc_pb2.HashResponse(header=header(self._node, revision), hash=digest)
 
     async def hash_kv(self, request: rpc_pb2.HashKVRequest, context: Context) -> rpc_pb2.HashKVResponse:
-        """Return a hash of all data that is visible at a revision. Revision 0 means the current revision. All nodes
-        compute the same hash for the same revision.
+        """Return a hash of all data that is visible at a revision (0: the current one), which is equal on all nodes.
 
-        As in etcd, the header has the store's current revision. The field `hash_revision` has the revision to which the
-        hash belongs, as in etcd 3.5.
+        As in etcd, the header has the current revision. `hash_revision` has the hashed one, as in etcd 3.5.
         """
         digest, compact_revision, revision = await self._hash(request.revision, context)
         now = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.hold_s)
@@ -180,17 +174,14 @@ class MaintenanceService:
         return self._snapshots.snapshot(request)
 
     async def move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Context) -> rpc_pb2.MoveLeaderResponse:
-        """Responds when the requested member has become the leader. The response to MoveLeader has no header, as in
-        etcd.
-        """
+        """Respond when the requested member has become the leader. The response has no header, as in etcd."""
         await move_leader(self._node, request.targetID, timeout_s=context.hold_s)
         return rpc_pb2.MoveLeaderResponse()
 
     async def downgrade(self, request: rpc_pb2.DowngradeRequest, context: Context) -> rpc_pb2.DowngradeResponse:
         """Refuse every downgrade, because no older version of etcd can read raftkv's data.
 
-        As in etcd 3.6 and later, a request to cancel a downgrade succeeds, although there is never a downgrade to
-        cancel.
+        As in etcd 3.6 and later, a request to cancel a downgrade succeeds, although there is none.
         """
         if request.action != rpc_pb2.DowngradeRequest.CANCEL:
             is_version = re.fullmatch(r"\d+\.\d+(\.\d+)?", request.version, re.ASCII)
@@ -202,9 +193,7 @@ class MaintenanceService:
 
 
 def _defragment(machine: StateMachine, directory: Path) -> None:
-    """Defragment on the state machine's thread. If the disk has no space for the defragmented copy, the request fails,
-    but the node continues.
-    """
+    """Defragment on the state machine's thread. Without space for the copy, the request fails, but the node goes on."""
     # A copy that fills the disk would prevent the node from writing its log, and the node would stop.
     if free_bytes(directory) < min(machine.bytes_in_use, machine.bytes_on_disk):
         raise no_room(machine.bytes_in_use, directory)

@@ -31,14 +31,11 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
 
 MESSAGE_BYTES_MIN: Final = 256 * 1024
-"""A message of a `RangeStream` is sent as soon as it has this size. A message can be larger than `MESSAGE_BYTES_MIN`,
-because the data from one reading step is never divided. Every message stays below 4 MiB, the default limit of gRPC's
-clients, unless a single value is larger than the default of --max-request-bytes.
+"""A message is sent as soon as it has this size. It can be larger, because the data of one step is never divided. It
+stays below 4 MiB, the default limit of gRPC clients, unless a value exceeds the default of --max-request-bytes.
 """
 STEP_S: Final = 60.0
-"""A long range is read in several steps. The second reading step and each later one may take at most this number of
-seconds, including the time to wait for other long reads.
-"""
+"""Time limit for each step of a long range after the first, including the wait for other long reads."""
 NO_CUSTOM_ORDER: Final = "RangeStream does not support custom sort orders"
 NO_REVISION_FILTERS: Final = "RangeStream does not support revision filters"
 
@@ -88,9 +85,7 @@ class RangeStreamService:
 
 
 class _StreamedRange:
-    """A range that is read in several steps, during which users and roles must not change. Use this object only on the
-    state machine's thread.
-    """
+    """A range that is read in steps, during which users and roles must not change. Only for the state machine's thread."""
 
     def __init__(self, machine: StateMachine, request: rpc_pb2.RangeRequest, caller: Caller) -> None:
         self._revision = request.revision if request.revision > 0 else machine.revision
@@ -111,9 +106,7 @@ class _StreamedRange:
 
 
 def _check(request: rpc_pb2.RangeRequest) -> None:
-    """Refuse sort orders and filters that `RangeStream` does not support. Ignore a sort target without a sort order,
-    because it has no effect.
-    """
+    """Refuse the sort orders and filters that `RangeStream` lacks. A sort target without an order has no effect."""
     validate.check_range(request)
     is_by_key = request.sort_target == rpc_pb2.RangeRequest.KEY and request.sort_order == rpc_pb2.RangeRequest.ASCEND
     if request.sort_order != rpc_pb2.RangeRequest.NONE and not is_by_key:

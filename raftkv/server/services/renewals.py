@@ -27,7 +27,7 @@ _Waiting = dict[int, list[asyncio.Future[bytes | RequestError]]]
 
 
 class Renewals:
-    """Use this object only on the event loop.
+    """Collects renewals for the next log entry. Use it only on the event loop.
 
     Args:
         hold_s: how long a renewal waits for a leader.
@@ -38,15 +38,11 @@ class Renewals:
         self._hold_s = hold_s
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Caller, _Waiting] = {}
-        """Lease renewals that wait for the next log entry, grouped by caller and by lease ID. The number of waiting
-        renewals needs no limit here, because the number on each stream is limited.
-        """
+        """Renewals for the next log entry, by caller and lease ID. The limit of each stream bounds their number."""
         self._tasks: dict[Caller, asyncio.Task[None]] = {}
 
     def renew(self, lease_id: int, caller: Caller) -> asyncio.Future[bytes | RequestError]:
-        """Renew a lease. The returned future has a serialized LeaseKeepAliveResponse, or a
-        RequestError.
-        """
+        """Renew a lease. The returned future has a serialized LeaseKeepAliveResponse, or a RequestError."""
         answer: asyncio.Future[bytes | RequestError] = self._loop.create_future()
         self._waiting.setdefault(caller, {}).setdefault(lease_id, []).append(answer)
         if caller not in self._tasks:
@@ -54,9 +50,7 @@ class Renewals:
         return answer
 
     async def _run(self, caller: Caller) -> None:
-        """Renew all leases of one caller for which a renewal is waiting. The method writes one log entry at a time, and
-        ends when no more renewals are waiting.
-        """
+        """Renew the leases of one caller, one log entry at a time, until no more renewals are waiting."""
         taken: _Waiting = {}
         try:
             while caller in self._waiting:

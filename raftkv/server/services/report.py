@@ -1,7 +1,7 @@
 """The Report service returns the status of this node, its host and its connections, for `raftkv doctor`.
 
-The Report service works without a leader and while other parts of the node hang, because it is used when something is
-wrong. A report includes data from the store only if the state machine responds at once.
+It works without a leader and while other parts of the node hang, because it is used when something is wrong. A report
+includes data from the store only if the state machine responds at once.
 """
 
 from __future__ import annotations
@@ -34,13 +34,15 @@ from raftkv.version import __version__
 
 
 class ReportService:
-    """Args:
-    links: returns for each peer the problem with its connection; None if there is none.
-    free_bytes: returns the free space of the data directory; None if unknown.
-    log_syncs: the durations of the log's syncs.
-    voters: plans changes of the voters.
-    tie_breaker_refusal: returns why the record in `--tie-breaker` is not in use; empty if unknown.
-    guard: knows which peers were refused for their data.
+    """Collects this node's report.
+
+    Args:
+        links: returns for each peer the problem with its connection; None if there is none.
+        free_bytes: returns the free space of the data directory; None if unknown.
+        log_syncs: the durations of the log's syncs.
+        voters: plans changes of the voters.
+        tie_breaker_refusal: returns why the record in `--tie-breaker` is not in use; empty if unknown.
+        guard: knows which peers were refused for their data.
     """
 
     def __init__(

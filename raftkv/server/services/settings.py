@@ -23,11 +23,7 @@ UNDECIDED: Final = "raftkv: cluster settings are available in a moment, when the
 
 
 class SettingsService:
-    """Implements the methods Get and Change.
-
-    Args:
-        versions: keeps track of the cluster version.
-    """
+    """Implements the methods Get and Change."""
 
     def __init__(self, node: Node, versions: ClusterVersion) -> None:
         self._node = node

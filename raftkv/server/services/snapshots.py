@@ -39,9 +39,7 @@ CATCH_UP_S = 5.0
 """Time limit for applying the latest writes before the state is copied, if there is no leader."""
 FAR_BEHIND = "raftkv: this member has not applied the latest writes yet; allowed: a snapshot of another member"
 PREPARE_S = 30.0
-"""Time limit for committing the state machine's changes before the state is copied. The commit before a snapshot might
-have to wait until the state machine has finished other work.
-"""
+"""Time limit for the commit before the copy, which might have to wait for the state machine's other work."""
 
 
 class SnapshotStreams:
@@ -54,10 +52,9 @@ class SnapshotStreams:
         self._numbers = itertools.count(1)
 
     async def snapshot(self, _request: rpc_pb2.SnapshotRequest) -> AsyncGenerator[rpc_pb2.SnapshotResponse, None]:
-        """Yield the current state in pieces. If there is a quorum, the state contains every write that any member has
-        acknowledged before this call. In each piece, `remaining_bytes` is the size of the pieces that follow.
-        The last piece of a snapshot is a digest of all other pieces. As in etcd, each piece contains the version of the
-        storage format.
+        """Yield the current state in pieces. With a quorum, it contains every write that was acknowledged before this
+        call. `remaining_bytes` is the size of the following pieces, and the last piece is a digest of all others. As in
+        etcd, each piece contains the version of the storage format.
 
         Raises:
             ResourceExhausted: too many snapshots are in progress, or the disk is full.
@@ -111,11 +108,9 @@ class SnapshotStreams:
 
 
 def _open(opened: ExitStack, prepared: PreparedSnapshot, path: Path, state_bytes: int) -> tuple[Iterator[bytes], int]:
-    """Return the pieces of a snapshot, and its size in bytes. If the disk has no room for a copy of the state, the
-    exact size is unknown, and the function returns the largest possible size.
+    """Return the pieces of a snapshot and its size, or the largest possible size if the disk has no room for a copy.
 
-    The file with the copy is deleted while it is still open, so that its disk space is freed when `opened` is closed or
-    the process ends.
+    The copy is deleted while it is open, so that its space is freed when `opened` is closed or the process ends.
     """
     if free_bytes(path.parent) < state_bytes + FREE_BYTES_MIN:
         return exported(opened.enter_context(closing(prepared.stream()))), prepared.bytes_max

@@ -53,8 +53,7 @@ class TieBreakerService:
         return {paths.SET_TIE_BREAKER: self.set}
 
     async def set(self, request: TieBreakerRequest, context: Context) -> TieBreakerResponse:
-        """Create a tie-breaker record at the address in the request, and make the cluster use it. If the address is
-        empty, the cluster uses no tie-breaker record.
+        """Create a tie-breaker record at the requested address, and make the cluster use it; none for an empty address.
 
         Raises:
             RequestError: see `TieBreakerKeeper.set`.
@@ -69,8 +68,8 @@ class TieBreakerService:
         return TieBreakerResponse(header=header(self._node, 0))
 
     async def _why_unreadable(self, named: store_pb2.TieBreaker, timeout_s: float) -> str:
-        """Return which of the other voters cannot read a new record, and why. Voters that do not answer are ignored.
-        Members of an older release are ignored, too, because they do not support this request.
+        """Return which other voters cannot read a new record, and why. Voters that do not answer are ignored, and so
+        are older releases, which do not support this request.
         """
         voters = self._node.raft.membership.voters & connected_peers(self._transport)
         troubles = await asyncio.gather(*(self._ask(voter, named, timeout_s) for voter in sorted(voters)))

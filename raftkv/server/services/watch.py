@@ -43,15 +43,11 @@ CHECKS_PER_TURN = 1000
 """Maximum number of watches that are checked in one iteration of the event loop after permissions have changed."""
 CATCH_UP_S = 5.0
 REQUESTS_WAITING_MAX = 256
-"""Maximum number of requests on one stream that wait to be processed. When this limit is reached, the server reads no
-more requests from the stream.
-"""
+"""While this many requests on a stream wait to be processed, the server reads no more from it."""
 
 
 class _Stream:
-    """One stream of watches, with the responses that wait to be sent. The stream object synchronizes the task that
-    reads requests with the task that sends responses.
-    """
+    """One stream of watches, which connects the task that reads requests with the one that sends responses."""
 
     def __init__(self, call: Call, context: Context) -> None:
         self.outbox: Outbox
@@ -92,10 +88,12 @@ class _Stream:
 
 
 class WatchService:
-    """Args:
-    users: returns the users and permissions that this node has applied.
-    who: returns the caller according to the current users.
-    audit: the audit log for refused watches; None if there is none.
+    """Implements the method Watch.
+
+    Args:
+        users: returns the users and permissions that this node has applied.
+        who: returns the caller according to the current users.
+        audit: the audit log for refused watches; None if there is none.
     """
 
     def __init__(
@@ -183,9 +181,7 @@ class WatchService:
             self._hub.notify_progress()
 
     def stop(self) -> None:
-        """End all streams, and accept no new streams, because the node stops. The clients of the ended streams continue
-        at another node.
-        """
+        """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""
         self._streams.stop()
 
     # One stream -------------------------------------------------------------------------------------------------------
@@ -212,9 +208,7 @@ class WatchService:
         self._schedule()
 
     async def _read(self, stream: _Stream, requests: AsyncIterator[bytes]) -> None:
-        """Read requests until the client stops sending. The stream stays open, because the client still receives
-        events.
-        """
+        """Read requests until the client stops sending. The stream stays open for events."""
         try:
             async for raw in requests:
                 request = parsed(rpc_pb2.WatchRequest.FromString, raw)
@@ -232,9 +226,7 @@ class WatchService:
             raise
 
     def _handle(self, stream: _Stream, request: rpc_pb2.WatchRequest) -> None:
-        """Read the store's current revision, and then process the request. Requests are processed in the order in which
-        they arrive.
-        """
+        """Read the store's current revision, and then process the request, in the order of arrival."""
         stream.requests_waiting += 1
         is_from_now = request.HasField("create_request") and request.create_request.start_revision <= 0
         self._feed.ask(

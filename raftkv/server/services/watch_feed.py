@@ -27,12 +27,10 @@ from raftkv.state.mvcc.history import ChangeReader, ChangeSlice
 from raftkv.state.watch import Hub, WatchLimits
 
 REQUESTS_PER_LOOK = 250
-"""Maximum number of watch requests that share one read of the store's revision. Processing a watch request takes about
-50 µs on the event loop.
-"""
+"""Maximum number of requests that share one read of the revision. Each takes about 50 µs on the event loop."""
 CONFIRM_S = 1.0
-"""Time for the leader to confirm the current revision, at which a watch begins if the client names no start revision.
-If the leader does not confirm the revision in time, the watch starts at this node's revision.
+"""Time for the leader to confirm the revision at which a watch without a start revision begins. After it, the watch
+starts at this node's revision.
 """
 
 Request = Callable[[int, int], None]
@@ -62,9 +60,7 @@ class WatchFeed:
         self._on_work = on_work
         self._on_users = on_users
         self._requests: deque[tuple[Request, bool]] = deque()
-        """Functions that wait for the store's revision. The second value of each tuple says whether the revision must
-        include all writes that were acknowledged before the call of `ask`.
-        """
+        """Functions that wait for the store's revision, each with `is_from_now` of `ask`."""
         self._is_looking = False
         self._confirming: asyncio.Task[None] | None = None
         self._live: _LiveChanges | None = None
@@ -83,12 +79,9 @@ class WatchFeed:
         self._node.run(lambda machine: machine.keep_history_for(None))
 
     def ask(self, request: Request, *, is_from_now: bool = False) -> None:
-        """Read the store's revision, and then call the function `request` with it. If `ask` is called several times,
-        the functions are called in the same order.
+        """Read the store's revision, and then call `request` with it, in the order of the calls of `ask`.
 
-        Args:
-            request: the function to call.
-            is_from_now: the revision must include every write that any node has acknowledged before this call.
+        With `is_from_now`, the revision includes every write that any node has acknowledged before this call.
         """
         self._requests.append((request, is_from_now))
         self._look_for_requests()
@@ -108,9 +101,7 @@ class WatchFeed:
             self._hub.begin(revision)
 
     def _look(self, live: _LiveChanges, machine: StateMachine) -> JobDone | None:
-        """Look for new changes of keys or users, and for a new compaction. This method runs on the state machine's
-        thread.
-        """
+        """Look for new changes of keys or users, and for a new compaction, on the state machine's thread."""
         found, compacted = live.look(machine), live.look_at_compaction(machine)
         has_other_users = live.look_at_users(machine)
         if found is None and compacted is None and not has_other_users:
@@ -154,9 +145,7 @@ class WatchFeed:
             self._look_at_store(count)
 
     async def _confirm_and_look(self, count: int) -> None:
-        """Wait until this node has applied every write that was acknowledged before, and then read the store's
-        revision.
-        """
+        """Wait until this node has applied every write that was acknowledged before, and then read the revision."""
         with suppress(RequestError):  # If no leader confirms the revision, the watch begins anyway, as in etcd.
             await self._node.read(lambda _: None, timeout_s=CONFIRM_S)
         self._look_at_store(count)
@@ -213,9 +202,7 @@ class _LiveChanges:
         machine.keep_history_for(self._reader)
 
     def look(self, machine: StateMachine) -> ChangeSlice | None:
-        """After an entry was applied, return the new changes; None if there are none, or if the last slice was not
-        delivered yet.
-        """
+        """After an entry was applied, return the new changes; None if there are none, or the last slice is undelivered."""
         self._present = machine.revision
         return self.read_more(machine)
 

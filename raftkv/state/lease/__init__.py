@@ -5,22 +5,18 @@
     leader's ticks ──► clock ──► "it is now 4250 ms" ──►│ replicated clock = 4250
                                                         └─► expired leases are removed with their keys
 
-The clocks of different nodes do not agree. In etcd, only the leader's memory contains the remaining time of each lease,
-so every lease gets its full TTL again when the leader changes. If the leader changes often, a lease can exist long
-after its owner has stopped renewing it. In raftkv, time itself is replicated. The replicated state contains a clock in
-milliseconds. Only the leader can advance the replicated clock, by writing a log entry. While leases exist, the leader
-advances the clock about four times a second, and also at the deadline of the next lease. When a log entry moves the
-clock past a lease's deadline, the lease ends. Therefore, a lease ends on every node at the same log index. Leases end
-in the same order on every node (by deadline, then ID), and all keys of a lease are deleted in one revision.
+The clocks of different nodes do not agree. In etcd, only the leader's memory has the remaining time of each lease, so
+every change of the leader restores the full TTL, and a lease can exist long after its last renewal. In raftkv, the
+replicated state contains a clock in milliseconds, which only the leader advances, with a log entry. While leases exist,
+it does so about four times a second, and at the next deadline. A lease ends with the entry that moves the clock past
+its deadline, so at the same log index on every node. Leases end in the same order everywhere (by deadline, then ID),
+and all keys of a lease are deleted in one revision.
 
-- Renewing a lease writes a log entry, too. When the client gets the response, a quorum has stored the renewal, so every
-  later leader has it.
-- A new leader continues from the current value of the replicated clock. The replicated clock also stops while the
-  cluster has no leader, so a lease does not lose any of its remaining time. A lease can therefore outlive its TTL by
-  the duration of an election and a quarter of a second, but never ends early.
-- A deposed leader cannot end a lease. A log entry that advances the clock is valid only in the term in which it was
-  created. Nodes ignore a command that advances the clock if the command was created in an earlier term than its log
-  entry.
+- A renewal is a log entry, too. When the client gets the response, a quorum has stored it, so every later leader has
+  it.
+- A new leader continues from the replicated clock, which stops while there is no leader. A lease can therefore outlive
+  its TTL by an election and a quarter of a second, but never ends early.
+- A deposed leader cannot end a lease: nodes ignore an advance that was created in an earlier term than its log entry.
 - A leader's own clock can be up to half a second ahead of the replicated clock. Each deadline is therefore half a
   second later than the TTL requires. If no log entry can be committed, the replicated clock stops, too.
 - While there are no leases, the clock writes no log entries for them.

@@ -5,12 +5,10 @@
     replicated   ───┴───────────────────────┬──────────────────────┬────────────►
     leader's     ───/───────/───────/───────/───────/  at most LEAD_MAX_MS ahead
 
-A new leader first applies all entries of earlier terms. When a node becomes the leader, its own clock starts from the
-value of the replicated clock. The leader's own clock then adds the time that the host's monotonic clock measures. No
-time is counted twice, and the time in which the cluster has no leader is not counted. If there is no leader for some
-time, leases might therefore live longer than their TTL, but they never end early. The leader's own clock can be ahead
-of the replicated clock by at most `LEAD_MAX_MS`. If no log entry can be committed, the replicated clock stops, too,
-because no lease can be renewed in this time.
+A new leader first applies all entries of earlier terms. Its own clock then starts from the replicated clock, and adds
+the time that the host's monotonic clock measures. No time is counted twice, and time without a leader is not counted,
+so leases might outlive their TTL, but never end early. The leader's clock is at most `LEAD_MAX_MS` ahead. If no log
+entry can be committed, the replicated clock stops, too, because no lease can be renewed then.
 """
 
 from __future__ import annotations
@@ -18,17 +16,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 ADVANCE_EVERY_MS = 250
-"""Interval at which the leader advances the replicated clock while there are leases. If the leader fails, the
-replicated clock does not count the time between the last advance of the clock and the election of a new leader.
+"""Interval of advances while there are leases. If the leader fails, the time from its last advance to the next election
+is not counted.
 """
 COARSE_EVERY_MS = 60_000
-"""Interval at which the leader advances the replicated clock while there are sessions or tokens, but no leases.
-Sessions and tokens live for minutes, so this interval is long. The interval is shorter if tokens have a short TTL.
+"""Interval of advances while there are no leases, but sessions or tokens, which live for minutes. It is shorter if
+tokens have a short TTL.
 """
 LEAD_MAX_MS = 500
-"""Maximum time by which a leader's own clock can be ahead of the replicated clock. This time is added to the deadline
-of each lease, so that no lease ends too early. `LEAD_MAX_MS` must be the same on all nodes and must never change,
-because it affects the result of log entries.
+"""How far a leader's own clock can be ahead of the replicated clock. It is added to each deadline, so that no lease
+ends early. It affects the result of log entries, so it must be equal on all nodes and must never change.
 """
 
 
@@ -50,9 +47,8 @@ class ClockView:
 
 @dataclass(frozen=True, slots=True)
 class Advance:
-    """A new value for the replicated clock, which the leader writes to the log. The leader sets `coarse` if there are
-    no leases when it chooses the new clock value. If `coarse` is set, but a lease exists when the log entry is applied,
-    the new clock value is ignored.
+    """A new value for the replicated clock. `coarse` means that the leader saw no leases. Such a value is ignored if a
+    lease exists when its log entry is applied.
     """
 
     now_ms: int
@@ -69,11 +65,8 @@ class LeaderClock:
         self._coarse_since_ms = 0
 
     def passed(self, milliseconds: float, view: ClockView, *, term: int) -> Advance | None:
-        """Advance the leader's own clock by the time since the last call, and return a new value for the replicated
-        clock.
-
-        Returns None if the replicated clock need not advance now. A later `ClockView` shows whether the new value was
-        applied.
+        """Advance the leader's own clock by the time since the last call. Returns a new value for the replicated clock,
+        or None if none is needed now. A later `ClockView` shows whether it was applied.
         """
         if view.term != term:
             # The log contains entries of earlier terms that are not applied yet, and these entries might also advance

@@ -1,10 +1,8 @@
 """Applies commands of the log that grant, renew and revoke leases, and advance the replicated clock.
 
-Commands for leases use the replicated clock instead of the host's clock, so the result is the same on every node.
+They use the replicated clock (see `raftkv.state.lease`), not the host's, so the result is the same on every node.
 
 Source: etcd 3.4 server/lease/lessor.go for the responses.
-
-The docstring of the package `raftkv.state.lease` describes the replicated clock.
 """
 
 from __future__ import annotations
@@ -18,13 +16,9 @@ from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
 
 LEASES_ENDED_MAX = 500
-"""Maximum number of expired leases that one advance of the replicated clock ends. Further expired leases end when the
-replicated clock is advanced the next time.
-"""
+"""Maximum number of leases that one advance of the clock ends. The others end with the next one."""
 KEYS_DELETED_MAX = 5_000
-"""After one advance of the replicated clock has deleted this many keys, which takes about 50 ms, other expired leases
-must wait for the next advance.
-"""
+"""After one advance has deleted this many keys, in about 50 ms, other expired leases wait for the next one."""
 
 
 def grant(store: Store, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
@@ -62,14 +56,11 @@ def revoke(store: Store, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRe
 
 
 def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -> None:
-    """Advance the replicated clock, and end all leases that have expired. As in etcd, each lease that expires creates a
-    revision of its own.
+    """Advance the replicated clock, and end the expired leases, each in a revision of its own, as in etcd.
 
-    A command that was created in an earlier term than its log entry is ignored, because it comes from a deposed leader.
-    The leader sets the field `coarse` in a command that it creates while there are no leases. A command with `coarse`
-    set can advance the clock by a minute. If a lease exists when a command with `coarse` set is applied, the command is
-    ignored, because it could end the lease too early. A command that would set the clock to an earlier time has no
-    effect.
+    The command is ignored in three cases. It was created in an earlier term than its log entry, so by a deposed leader.
+    It would set the clock back. Or it is `coarse` (created while there were no leases) and a lease exists now, which a
+    step of a minute could end too early.
     """
     leases = store.leases
     is_meant = command.term == entry_term and not (command.coarse and leases.next_deadline_ms is not None)
@@ -105,9 +96,7 @@ def _end(store: Store, lease: Lease) -> int:
 
 
 def _deadline_ms(clock_ms: int, ttl_s: int) -> int:
-    """Return the time at which a lease expires, by the replicated clock. The deadline includes a margin, because a
-    leader's own clock can be ahead of the replicated clock.
-    """
+    """Return when a lease expires by the replicated clock, with a margin, because a leader's clock can be ahead."""
     return clock_ms + ttl_s * 1000 + LEAD_MAX_MS
 
 

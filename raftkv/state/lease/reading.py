@@ -15,12 +15,10 @@ NO_SUCH_LEASE_TTL = -1
 
 
 class LeaseReads:
-    """Reads leases on the apply thread, so that responses reflect all applied log entries. In the response header, only
-    `revision` is set.
+    """Reads leases on the apply thread, so that responses reflect all applied entries. Headers get only `revision`.
 
     Args:
-        check: raises PermissionDenied if a caller has no permission to read the keys that are attached to the given
-            leases.
+        check: raises PermissionDenied if a caller may not read the keys of the given leases.
     """
 
     def __init__(self, store: Store, *, check: Callable[[Caller, Callable[[], Iterable[int]]], None]) -> None:
@@ -30,9 +28,7 @@ class LeaseReads:
     def time_to_live(
         self, request: rpc_pb2.LeaseTimeToLiveRequest, caller: Caller = NOBODY
     ) -> rpc_pb2.LeaseTimeToLiveResponse:
-        """Return the remaining time to live (TTL) of a lease, in whole seconds. If the lease does not exist, the
-        returned TTL is -1.
-        """
+        """Return the remaining TTL of a lease in whole seconds; -1 if it does not exist."""
         with lmdb_errors("read"):
             self._check(caller, lambda: (request.ID,) if request.keys else ())
             leases = self._store.leases
@@ -60,7 +56,5 @@ class LeaseReads:
 
 
 def _remaining_s(lease: Lease, clock_ms: int) -> int:
-    """Return the number of seconds for which the lease will certainly exist. The lease might exist a little longer,
-    until its deadline.
-    """
+    """Return the seconds for which the lease certainly exists. Its deadline might be a little later."""
     return min(max(0, lease.deadline_ms - LEAD_MAX_MS - clock_ms) // 1000, lease.ttl_s)

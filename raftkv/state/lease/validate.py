@@ -19,8 +19,7 @@ def min_ttl_s(*, election_timeout_ms: int, heartbeat_interval_ms: int) -> int:
 
 
 def granted_ttl_s(ttl_s: int, *, min_s: int) -> int:
-    """Return the TTL that is granted if a client requests a TTL of `ttl_s`. Any TTL below the minimum `min_s`,
-    including 0 and negative values, is raised to the minimum.
+    """Return the TTL that is granted for a request of `ttl_s`: at least `min_s`, even for 0 and negative values.
 
     Raises:
         OutOfRange

@@ -18,7 +18,7 @@ because its map or the disk is full, the node returns to the state of the last c
 again. The caller of the state machine sees no error, but only a delay.
 
 The same log entries always have the same result, because no code here uses a clock, random numbers or the order of a
-set. Nodes with the same applied index have the same state, which they check with `StateMachine.hash_kv`.
+set. Nodes with the same applied index have the same state, which they check with `prepare_hash`.
 
     state_machine  StateMachine                        origins      deduplication of proposals
     application    applies one entry                   records      the state machine's own records in LMDB
@@ -28,7 +28,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     snapshot       sealed files, and installing one    members      the member table
     export         a sealed file for a client          alarms       alarms of members
     restoring      a new cluster from a saved snapshot
-    pacing         schedules the removal of compacted records
+    compaction_pace  schedules the removal of compacted records
     short_reads    reads of single keys                plain_puts   batches that contain only puts
     settings       settings that all members share     successors   new IDs of members that have lost their data
 

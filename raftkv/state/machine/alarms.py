@@ -1,12 +1,9 @@
-"""Alarms: problems of one member that affect the whole cluster. Raising or clearing an alarm appends an entry to the
-log.
+"""Alarms: problems of one member that affect the whole cluster. They are raised and cleared through the log.
 
     NOSPACE   a member's database exceeds its quota: the cluster rejects writes that add data
     CORRUPT   a member's data differs from that of the others: the cluster rejects all writes
 
-All alarms are stored together in one record. The function `changed` returns the new alarms after a command, and does
-not write them to the store. The package `raftkv.server` detects the problems that cause alarms, raises the alarms, and
-rejects requests.
+All alarms share one record. `raftkv.server` detects the problems, raises the alarms, and rejects requests.
 """
 
 from __future__ import annotations
@@ -23,22 +20,16 @@ from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
 
 UNKNOWN_MEMBER_ALARMS_MAX = 100
-"""Maximum number of alarms for IDs that belong to no member. As in etcd, clients can raise an alarm for any member ID,
-so without this limit they could store any number of alarms.
-"""
+"""Limit for alarms of IDs that belong to no member. As in etcd, clients can raise an alarm for any ID."""
 _KEY = b"alarms"
 
 
 @dataclass(frozen=True, order=True, slots=True)
 class Alarm:
-    """An active alarm. `by_itself` means that the member has raised the alarm itself, and clears it when the cause is
-    gone.
-    """
+    """An active alarm. `by_itself`: the member has raised it, and clears it when the cause is gone."""
 
     kind: int
-    """Value of the API's enum `AlarmType`, such as NOSPACE. Logs and states of earlier releases might contain alarms of
-    the kind NONE, which have no effect.
-    """
+    """An `AlarmType`, such as NOSPACE. Data of earlier releases might contain NONE, which has no effect."""
     member: NodeId
     by_itself: bool = False
 
@@ -70,13 +61,11 @@ def write(store: Store, alarms: Alarms) -> None:
 def changed(
     alarms: Alarms, change: store_pb2.AlarmChange, *, members: Collection[NodeId]
 ) -> tuple[Alarms, rpc_pb2.AlarmResponse | ResourceExhausted]:
-    """Apply a command that raises, clears or lists alarms. Return the active alarms after the command, and the
-    response. The response contains the alarm that the command raises or clears, even if it raises an alarm that is
-    already active.
+    """Return the alarms after a command that raises, clears or lists them, and the response. The response contains the
+    raised or cleared alarm, even if it was already active.
 
-    A member does not clear an alarm that a client has raised. A client can clear every alarm, no matter who has raised
-    it. The number of alarms for unknown member IDs is limited, but the number of alarms for members of the cluster is
-    not.
+    A client can clear every alarm, but a member does not clear one that a client has raised. Only the number of alarms
+    for unknown member IDs is limited.
     """
     request = change.request
     at = next((one for one in alarms if (one.kind, one.member) == (request.alarm, request.memberID)), None)

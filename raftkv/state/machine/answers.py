@@ -33,19 +33,15 @@ Answer = (
     | LargeResponse
     | RequestError
 )
-"""The response to a command. In the response header, the state machine only sets `revision`. An error is also a
-response, and is the same on every node.
-"""
+"""The response to a command, with only `revision` in its header. An error is a response, too, equal on all nodes."""
 
 
 @immutable
 class AppliedBatch:
     """The responses to the commands of one batch, in the same order.
 
-    A compaction with the option `physical` is complete only when the compacted data is removed from disk.
-    `physical_revision` is the highest revision of such a compaction in this batch, or 0 if the batch has none. The
-    client of a compaction with `physical` gets its response when `StateMachine.removed_revision` has reached
-    `physical_revision`.
+    `physical_revision` is the highest revision of a compaction with the option `physical`, or 0. Its client gets the
+    response when `StateMachine.removed_revision` has reached it.
     """
 
     sequence: int
@@ -63,15 +59,13 @@ def apply_command(
     work: Allowance,
     answers: Allowance,
 ) -> Steps[Answer | None]:
-    """Apply a command of kind `operation`, which must change only the store. The generator yields between two steps
-    (`Store.in_steps`). Returns None if this node does not need to answer the command.
+    """Apply a command that changes only the store, in steps (`Store.in_steps`). Returns None if no response is needed.
 
     `work` limits how many keys and bytes the compares and deletions of a log entry may process, and is equal on all
     nodes. `answers` limits the size of responses.
 
     Raises:
-        CorruptionError: the command is of a kind that only newer versions of raftkv know. Skipping this command would
-            make this node's state differ from the state of the other nodes.
+        CorruptionError: only newer versions know this kind of command. Skipping it would make the states diverge.
     """
     try:
         match operation:

@@ -1,6 +1,4 @@
-"""Applies one log entry to the store, the member table and the other replicated records. The module `state_machine`
-begins and ends the LMDB transactions.
-"""
+"""Applies one log entry to the store and the other replicated records. `state_machine` owns the LMDB transactions."""
 
 from __future__ import annotations
 
@@ -32,9 +30,7 @@ _parse_batch = store_pb2.CommandBatch.FromString
 OPERATIONS_PER_STEP = 500
 """A long txn is interrupted after this number of operations, which take about 10 ms, so that short reads can run."""
 _ONCE = frozenset({"put", "delete_range", "txn"})
-"""Kinds of commands that are applied exactly once if they belong to a client session. Other kinds of commands ignore
-the client's session, so a repeated command is applied again.
-"""
+"""Kinds of commands that are applied exactly once in a client session. Other kinds ignore the session."""
 
 
 class Application:
@@ -44,16 +40,13 @@ class Application:
         self._store = store
         self._note_change = note_change
         self.records: Records
-        """The replicated data except for keys and leases. The state machine sets this attribute whenever it loads the
-        store.
-        """
+        """Set by the state machine whenever it loads the store."""
         self.members_version = 0
         """Counter that increases with each change of the membership or the member table."""
 
     def apply(self, entry: Entry, wanted: tuple[int, int] | None) -> Steps[AppliedBatch | None]:
-        """Apply a log entry. If the entry takes long to apply, it is applied in steps (`Store.in_steps`). `wanted`
-        identifies the node that needs responses to its commands. If this node has proposed the commands in the log
-        entry, and they were not applied before, return their responses; otherwise return None.
+        """Apply a log entry, in steps (`Store.in_steps`). Returns the responses to its commands if the node `wanted`
+        has proposed them and they were not applied before; otherwise None.
         """
         records = self.records
         membership = records.applied.membership
@@ -216,11 +209,11 @@ class Application:
         term: int,
         allowances: Allowances,
     ) -> Steps[Answer]:
-        """Apply a write that a client has sent in a session, unless it was already applied. Every node stores the
-        response to a write in a session, because the client might repeat the write at any node.
+        """Apply a write in a session, unless it was already applied. Every node stores the response, because the client
+        might repeat the write at any node.
 
-        If a client repeats a write, it gets the stored response, even if the user has lost the permission in the
-        meantime. If a write is rejected because the user lacks a permission, the response is not stored.
+        A repeated write gets the stored response, even if the user has lost the permission since. A refusal for lack of
+        permission is not stored.
         """
         sessions = self.records.sessions
         session = sessions.used(command.session, store.leases.clock_ms)
@@ -247,9 +240,7 @@ class Application:
         return store_pb2.OpenSessionResponse(header=header, session=session, ttl_ms=SESSION_TTL_MS)
 
     def _raise_version(self, store: Store, version: int) -> Answer:
-        """Set a higher cluster version. Raises DataDirError if this program does not support the new cluster
-        version.
-        """
+        """Set a higher cluster version. Raises DataDirError if this program does not support it."""
         check_version(version, place=store.environment.path)
         if version > self.records.cluster_version:
             self.records.cluster_version = version
@@ -303,9 +294,8 @@ class Application:
         return entry.membership
 
     def _keep_voters(self, count: int) -> None:
-        """Store the number of voters as a cluster setting, but keep the existing value if the setting already exists.
-        If the number of voters is set, a voter that a tie-break has turned into a learner automatically becomes a voter
-        again. In a cluster of one member, the number of voters is set to 2, so that a second member becomes a voter.
+        """Store the number of voters as a cluster setting, unless it is set. A voter that a tie-break has turned into a
+        learner then automatically becomes a voter again. A cluster of one gets 2, so that a second member votes.
         """
         fields = settings_pb2.ClusterSettings(voters=count)
         self._change_settings(self._store, settings_pb2.SettingsChange(fields=fields, only_missing=True))
@@ -343,9 +333,7 @@ def _are_permitted(puts: PlainPuts, callers: list[Caller], records: Records) -> 
 
 
 def _callers_of(batch: store_pb2.CommandBatch) -> Iterable[Caller]:
-    """Return an iterator over the users who sent the commands of a batch. After the callers of all commands, the
-    iterator does not end, but yields `NOBODY` again and again.
-    """
+    """Yield the caller of each command of a batch, and then `NOBODY` forever."""
     return _each_caller(batch) if batch.callers else repeat(NOBODY)
 
 

@@ -34,9 +34,7 @@ _LMDB_MAGIC_AT = 16
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """The content of a saved file, which is either a sealed snapshot or a plain data file. `data_bytes` is the length
-    of this snapshot or data file.
-    """
+    """The content of a saved file: a sealed snapshot or a plain data file, of length `data_bytes`."""
 
     path: Path
     data_bytes: int
@@ -44,9 +42,7 @@ class Export:
 
 
 def exported_bytes(sealed_bytes: int) -> int:
-    """Return the length of an exported file in bytes, without the digest at its end. `sealed_bytes` is the length of
-    the snapshot in this file.
-    """
+    """Return the length of an exported file without its final digest, given the length of the snapshot in it."""
     return -(-(sealed_bytes + _TRAILER.size) // _BLOCK_BYTES) * _BLOCK_BYTES
 
 
@@ -69,9 +65,7 @@ def _read(file: BinaryIO, size: int) -> Iterator[bytes]:
 
 
 def exported(sealed: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the content of an exported file in pieces. An exported file contains a sealed snapshot, the length of this
-    snapshot, and a digest.
-    """
+    """Yield an exported file in pieces: a sealed snapshot, its length, and a digest."""
     digest = hashlib.sha256()
     size = 0
     for piece in sealed:

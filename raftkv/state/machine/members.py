@@ -1,5 +1,4 @@
-"""The member table, which contains the members with their addresses and the IDs of removed members, and the functions
-that change this table. Pure functions.
+"""The member table, with the members' addresses and the IDs of removed members, and pure functions that change it.
 
 IDs of removed members are kept forever (8 bytes each), so that a removed member that returns gets a clear error, and no
 ID is used twice.
@@ -35,16 +34,12 @@ OLD_MEMBERS = "raftkv: a member runs a version that does not support it"
 
 @dataclass(frozen=True, slots=True)
 class MemberTable:
-    """The members of a cluster, in ascending order of their IDs, and the IDs of removed members. The protobuf messages
-    in `members` are never modified.
-    """
+    """The members in ascending order of their IDs, and the IDs of removed members. The messages are never modified."""
 
     members: tuple[rpc_pb2.Member, ...] = ()
     removed: frozenset[NodeId] = frozenset()
     tie_breaker: store_pb2.TieBreaker | None = None
-    """The cluster's tie-breaker; None if no tie-breaker was ever set. If a tie-breaker has an empty address, it was
-    removed from the cluster.
-    """
+    """The cluster's tie-breaker; None if none was ever set. An empty address means that it was removed."""
 
     def member(self, node: NodeId) -> rpc_pb2.Member | None:
         return next((member for member in self.members if node == member.ID), None)
@@ -54,9 +49,7 @@ class MemberTable:
         return node in self.removed or self.member(node) is not None
 
     def with_member(self, member: rpc_pb2.Member) -> MemberTable:
-        """Return a copy of the member table with this member added. If the table already has a member with the same ID,
-        that member is replaced.
-        """
+        """Return a copy of the table with this member, which replaces one with the same ID."""
         others = [other for other in self.members if member.ID != other.ID]
         return replace(self, members=tuple(sorted([*others, member], key=lambda one: one.ID)))
 
@@ -78,11 +71,7 @@ class MemberTable:
 
     @staticmethod
     def decode(data: bytes) -> MemberTable:
-        """Decode a member table that `encode` has written.
-
-        Raises:
-            ValueError: `data` is not an encoded member table.
-        """
+        """Raises ValueError if `data` is not an encoded member table."""
         try:
             return MemberTable.of(store_pb2.MemberTable.FromString(data))
         except DecodeError as error:
@@ -132,9 +121,8 @@ def _check_new(table: MemberTable, new: rpc_pb2.Member, *, but_for: NodeId = 0) 
 def after_change(table: MemberTable, data: bytes) -> MemberTable:
     """Return the member table after the membership change of a log entry.
 
-    The leader has already checked this membership change before it appended the log entry. The change is not checked
-    again here, because a log that is replayed can contain changes that the table already has. If the table already
-    contains the change, applying the change again does not modify the table.
+    The leader has checked the change. It is not checked again, because a replayed log can contain changes that the
+    table already has; these have no effect.
 
     Raises:
         ValueError: only newer versions of raftkv know this kind of membership change.
@@ -160,11 +148,10 @@ def after_change(table: MemberTable, data: bytes) -> MemberTable:
 
 
 def with_roles(table: MemberTable, membership: Membership) -> MemberTable:
-    """Return the member table with each member marked as a voter or a learner, according to `membership`.
+    """Return the table with each member marked as a voter or a learner, according to `membership`.
 
-    A membership change might change the role of a member that its log entry does not name, so this function checks the
-    role of every member. While a joint configuration is in effect, a member counts as a voter if it is in the old or in
-    the new set of voters.
+    A change can also affect members that its log entry does not name. In a joint configuration, a member counts as a
+    voter if it is in the old or the new set.
     """
     voters = membership.voters | membership.outgoing_voters
     for member in table.members:

@@ -1,14 +1,11 @@
 """Deduplication of proposals: a batch that was proposed twice is applied once.
 
-A node proposes a batch of commands again if the leader changed and the first proposal might be lost. If a node has
-proposed a batch of commands twice, the log can contain the batch twice. Each batch contains the ID of the member that
-proposed it (`origin`), a number that increases with each start of this member (`incarnation`), and a sequence number.
-With each batch, the member also sends a lower limit, called the floor, and promises never to propose a batch with a
-lower sequence number again. For each member, the state machine therefore stores only this lower limit, and the sequence
-numbers of applied batches above the limit.
+A node proposes a batch again if the leader changed and the first proposal might be lost, so the log can contain it
+twice. Each batch has the ID of the proposing member (`origin`), a number that increases with each start of this member
+(`incarnation`), and a sequence number. It also has a floor, below which the member promises never to propose again. For
+each member, the state machine therefore stores only the floor and the applied sequence numbers above it.
 
-The deduplication records are part of the replicated state and of snapshots. The records for deduplication are never
-deleted.
+These records are part of the replicated state and of snapshots, and are never deleted.
 """
 
 from __future__ import annotations
@@ -23,9 +20,8 @@ _HEAD = struct.Struct(">QQ")
 
 @dataclass(slots=True)
 class OriginRecord:
-    """Records which batches from one member were applied since the latest start of this member. `incarnation` is a
-    number that increases with each start of the member. Batches with a sequence number below `floor` count as applied,
-    and so do the batches whose sequence numbers are in `applied`.
+    """The batches of one member that were applied since its latest start (`incarnation`): all with a sequence number
+    below `floor`, and those in `applied`.
 
     Invariant: `applied` contains no sequence number below `floor`.
     """
@@ -40,11 +36,7 @@ class OriginRecord:
 
     @staticmethod
     def decode(data: bytes) -> OriginRecord:
-        """Decode a record that `encode` has written.
-
-        Raises:
-            CorruptionError
-        """
+        """Raises CorruptionError if `data` is not an encoded record."""
         if len(data) < _HEAD.size or len(data) % 8:
             raise CorruptionError(f"the record of an origin has {len(data)} bytes")
         incarnation, floor = _HEAD.unpack_from(data)
@@ -53,9 +45,7 @@ class OriginRecord:
 
 
 class Origins:
-    """The deduplication records of all members that have proposed batches. `take_changed` returns the records that have
-    changed.
-    """
+    """The deduplication records of all members that have proposed batches."""
 
     def __init__(self, records: dict[int, OriginRecord] | None = None) -> None:
         self._records = {} if records is None else records
@@ -87,18 +77,14 @@ class Origins:
         return True
 
     def copy_of(self, origin: int) -> Origins:
-        """Return a new `Origins` object that contains only a copy of one member's record. Calls of `admit` on the new
-        object do not change the original record.
-        """
+        """Return a copy that contains only one member's record. Its `admit` does not change the original."""
         record = self._records.get(origin)
         if record is None:
             return Origins()
         return Origins({origin: OriginRecord(record.incarnation, record.floor, set(record.applied))})
 
     def is_applied(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether a batch of commands was already applied. The result of `is_applied` is only reliable while the
-        member that proposed the batch might still propose it again.
-        """
+        """Return whether a batch was applied. This is only reliable while its member might still propose it again."""
         record = self._records.get(origin)
         if record is None or record.incarnation != incarnation:
             return False

@@ -1,6 +1,4 @@
-"""Checks whether a caller may read keys, on the same thread as the read, so that the permission cannot change between
-the check and the read.
-"""
+"""Checks permissions of reads, on the same thread as the read, so that they cannot change in between."""
 
 from __future__ import annotations
 

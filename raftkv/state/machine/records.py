@@ -44,19 +44,12 @@ from raftkv.version import CLUSTER_VERSION
 from raftkv.wire import decode_snapshot_meta, encode_snapshot_meta
 
 FORMAT = 3
-"""Number of the storage format that contains leases and sessions. A state with an unknown format number comes from
-another version of raftkv, and is refused.
-"""
+"""The storage format, with leases and sessions. A state with an unknown number is refused."""
 VERSIONED_FORMAT = 4
-"""Format number of states with a cluster version above 1. The storage format itself is the same as with the number
-`FORMAT`. States with a cluster version above 1 have their own format number, so that programs without support for
-cluster versions refuse to open them.
-"""
+"""The same format, for a cluster version above 1. Programs without cluster versions refuse this number."""
 
 SESSIONS_PER_SLICE = 500
-"""Maximum number of expired sessions that are deleted in one step. Deleting this many sessions takes about 1 ms, and a
-request that needs the same thread might have to wait for it.
-"""
+"""Expired sessions to delete in one step, which takes about 1 ms. A request might have to wait that long."""
 
 _FORMAT_KEY = b"format"
 VERSION_KEY = b"version"
@@ -96,9 +89,7 @@ class Records:
     """
 
     def clock_view(self, leases: Leases) -> ClockView:
-        """Return the current time of the replicated clock, and whether the clock must advance because of leases,
-        sessions or tokens.
-        """
+        """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
         is_counted = len(self.sessions) + len(self.tokens) > 0
         at = (self.applied.index, self.applied.term, leases.clock_ms, leases.next_deadline_ms)
         return ClockView(*at, is_counted, self.tokens.clock_every_ms)
@@ -228,9 +219,7 @@ def write_new_identity(store: Store, cluster_id: int, table: MemberTable, member
 
 
 def write_changed(store: Store, records: Records) -> None:
-    """Write those records of the state machine that can change between two commits: the applied index, and all changed
-    origins, sessions and tokens.
-    """
+    """Write the records that change between commits: the applied index, and changed origins, sessions and tokens."""
     meta.put(store, _APPLIED_KEY, encode_snapshot_meta(records.applied))
     meta.put(store, _LINEAGE_AT_KEY, _LINEAGE_AT.pack(records.applied.index, records.write_index))
     lineage = struct.pack(f">{3 * len(records.lineage.terms)}Q", *records.lineage.numbers())

@@ -1,6 +1,4 @@
-"""Reads saved snapshots, and turns a snapshot into the state of a new cluster. `raftkv.server.startup.restoring` creates the
-data directory that contains this state.
-"""
+"""Reads saved snapshots, and turns one into the state of a new cluster, for `raftkv.server.startup.restoring`."""
 
 from __future__ import annotations
 

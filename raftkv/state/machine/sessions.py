@@ -1,11 +1,10 @@
 """Client sessions, which store the results of writes, so that a repeated write is applied only once.
 
-A client opens a session through the log, and numbers its writes. If a client gets no response to a write, it sends the
-same write again, to any node. If a write is repeated, the state machine finds its number and returns the stored result.
-With each write, the client also sends the number of the first write that it might still repeat. Results of earlier
-writes are deleted.
+A client opens a session through the log, and numbers its writes. If it gets no response, it sends the same write again,
+to any node, and the state machine returns the stored result. Each write also carries the first number that the client
+might still repeat. Earlier results are deleted.
 
-Sessions are part of the replicated state and of snapshots. Sessions expire by the replicated clock.
+Sessions are part of the replicated state and of snapshots, and expire by the replicated clock.
 
 Source: Raft dissertation §6.3.
 """
@@ -41,26 +40,20 @@ from raftkv.state.machine.plain_puts import PlainPuts
 from raftkv.state.mvcc.responses import LargeResponse
 
 SESSION_TTL_MS = 10 * 60 * 1000
-"""Time without use after which a session is deleted. No client waits that long for the result of a write, so the
-results that the session stores are no longer needed.
-"""
+"""Time without use after which a session is deleted. No client waits that long for the result of a write."""
 SESSIONS_MAX = 100_000
-"""Maximum number of sessions. A session without writes in flight takes some hundred bytes. When the maximum number of
-sessions is reached, a new session replaces one that was never used for a write, so that clients cannot block others
-with unused sessions.
+"""A session without writes in flight takes some hundred bytes. At this limit, a new session replaces one that was never
+used for a write, so that clients cannot block others with unused sessions.
 """
 ANSWERS_MAX = 65_536
 """Maximum number of results in a session, because a client might never confirm that it has received them."""
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 """Maximum total size of the results that one session stores."""
 ALL_ANSWER_BYTES_MAX = 128 * 1024 * 1024
-"""Maximum total size of the results that all sessions store. When this limit is reached, further results are not
-stored, except for the revisions of plain puts.
-"""
+"""Maximum total size of the results of all sessions. Beyond it, only the revisions of plain puts are stored."""
 KEPT_ANSWER_BYTES_MAX = 256 * 1024
-"""If a result is larger than this limit, the client gets the result, but the session does not store it. If a client
-repeats a write whose result was not stored, it gets an error, which says that the write was applied but its result is
-lost.
+"""A larger result is sent, but not stored. If the write is repeated, an error says that it was applied, but that its
+result is lost.
 """
 
 
@@ -74,9 +67,7 @@ class Session:
     used_at_ms: int
     settled_below: int = 1
     answers: dict[int, tuple[int, int | bytes]] = field(default_factory=dict)
-    """For each write in this session, by sequence number: a checksum of the command, and the result. For a plain put,
-    the stored result is only the revision. For other writes, the stored result is an encoded `Answer`.
-    """
+    """By sequence number: a checksum of the command, and the revision of a plain put or else an encoded `Answer`."""
     answer_bytes: int = 0
     user: str = ""
 
@@ -85,9 +76,7 @@ class Session:
         return bool(self.answers) or self.settled_below > 1
 
     def settle(self, below: int) -> None:
-        """Delete the stored results of all writes with a sequence number below `below`, because the client no longer
-        needs them.
-        """
+        """Delete the results with a sequence number below `below`, which the client no longer needs."""
         if below <= self.settled_below:
             return
         numbers: Iterable[int] = range(self.settled_below, below)
@@ -100,16 +89,11 @@ class Session:
                 self.answer_bytes -= len(answer)
 
     def is_new(self, sequence: int) -> bool:
-        """Return whether the write with this sequence number was not applied yet, so that it must be applied now. If
-        the write was already applied, call `answer_again` for the stored result.
-        """
+        """Return whether the write with this number must be applied now. If not, `answer_again` has the response."""
         return sequence >= self.settled_below and sequence not in self.answers and self._has_room_for(1)
 
     def are_new(self, sequences: Sequence[int], *, others: int = 0) -> bool:
-        """Return whether `is_new` would accept all of these writes, one after the other.
-
-        The session must also have room for the results of `others` further puts that are already in progress.
-        """
+        """Return whether `is_new` would accept all these writes in turn, with room left for `others` puts in progress."""
         return (
             min(sequences) >= self.settled_below
             and len(set(sequences)) == len(sequences)
@@ -121,9 +105,7 @@ class Session:
         return len(self.answers) + count <= ANSWERS_MAX and self.answer_bytes < ANSWER_BYTES_MAX
 
     def answer_again(self, command: store_pb2.Command) -> Answer:
-        """Return the stored result of a write that the client has sent again. An error about the session means that
-        this command was not applied.
-        """
+        """Return the stored result of a repeated write. An error about the session means that it was not applied."""
         if (known := self.answers.get(command.sequence)) is not None:
             return _decoded(known[1]) if known[0] == _check_of(command) else FailedPrecondition(SESSION_SHARED)
         if command.sequence < self.settled_below:
@@ -131,9 +113,7 @@ class Session:
         return ResourceExhausted(SESSION_FULL)
 
     def keep(self, command: store_pb2.Command, answer: Answer, *, room: int) -> None:
-        """Store the result of a write in the session. If the result needs more than `room` bytes, only store that the
-        write was applied.
-        """
+        """Store the result of a write. If it needs more than `room` bytes, only store that the write was applied."""
         kept = _encoded(command, answer)
         if isinstance(kept, bytes) and len(kept) > min(room, KEPT_ANSWER_BYTES_MAX):
             kept = _NOT_KEPT
@@ -160,11 +140,7 @@ class Session:
 
     @staticmethod
     def decode(data: bytes) -> Session:
-        """Decode a stored session, which `encode` has written.
-
-        Raises:
-            CorruptionError
-        """
+        """Raises CorruptionError if `data` is not an encoded session."""
         try:
             record = store_pb2.SessionRecord.FromString(data)
             session = Session(record.used_at_ms, record.settled_below, user=record.user)
@@ -182,7 +158,7 @@ _NOT_KEPT: Final = store_pb2.Answer(
 
 
 class Sessions:
-    """All client sessions of the cluster. `take_changed` returns the sessions that have changed.
+    """All client sessions of the cluster.
 
     Because time is replicated, a session expires at the same log entry on every node. Expired sessions are deleted in
     small steps, because very many can expire together.
@@ -210,9 +186,7 @@ class Sessions:
         self._changed: set[int] = set()
         self._answer_bytes = sum(session.answer_bytes for session in self._sessions.values())
         self._idle = sorted((one.used_at_ms, id_) for id_, one in self._sessions.items() if not one.was_written_in)
-        """Heap of sessions, as (time of last use, session ID). The heap contains every session that was never used for
-        a write, and might contain outdated entries of other sessions.
-        """
+        """Heap of (time of last use, ID), with every session that has never written, and perhaps outdated entries."""
 
     def __len__(self) -> int:
         return self._count
@@ -265,9 +239,7 @@ class Sessions:
         self._answer_bytes += session.answer_bytes
 
     def keep(self, session: Session, command: store_pb2.Command, answer: Answer) -> None:
-        """Store the result of a write in its session, unless the stored results of all sessions have reached their
-        limit.
-        """
+        """Store the result of a write in its session, unless the results of all sessions have reached their limit."""
         room = ALL_ANSWER_BYTES_MAX - self._answer_bytes
         self._answer_bytes -= session.answer_bytes
         session.keep(command, answer, room=room)
@@ -294,9 +266,7 @@ class Sessions:
 
     @property
     def changed_count(self) -> int:
-        """Number of sessions that have changed since the last call of `take_changed`. Sessions that were deleted
-        because they had expired are not counted.
-        """
+        """Number of sessions that have changed since `take_changed`, without those deleted because they had expired."""
         return len(self._changed)
 
     @property
@@ -325,9 +295,8 @@ class Sessions:
             del self._by_use[session.used_at_ms]
 
     def _forget_idle(self) -> bool:
-        """Delete the least recently used of the sessions that were never used for a write. If several sessions were
-        last used at the same time, delete the one with the smallest ID. Returns False if every session was used for a
-        write, so that no session could be deleted.
+        """Delete the least recently used session that has never written, and of several the one with the smallest ID.
+        Returns False if there is none.
         """
         while self._idle:
             if (session_id := self._first_idle()) is not None:
@@ -340,9 +309,7 @@ class Sessions:
         return False
 
     def _first_idle(self) -> int | None:
-        """Return the ID of the first session in the heap of unused sessions. If the heap's first entry has an outdated
-        time, update this entry and return None.
-        """
+        """Return the ID of the first session in `_idle`. If that entry is outdated, mend it and return None."""
         used_at_ms, session_id = self._idle[0]
         session = self.find(session_id)
         if session is None or session.was_written_in:
@@ -354,9 +321,7 @@ class Sessions:
         return session_id
 
     def take_changed(self) -> list[tuple[int, Session | None]]:
-        """Return the sessions that have changed since the last call, in order of IDs; None stands for a removed
-        session.
-        """
+        """Return the sessions that have changed since the last call, in order of IDs; None for a removed one."""
         gone = self.take_expired(len(self._sessions))
         changed = sorted(self._changed.union(gone))
         self._changed.clear()
@@ -369,9 +334,7 @@ def check_of_put(key: bytes, value: bytes) -> int:
 
 
 def _check_of(command: store_pb2.Command) -> int:
-    """Return a checksum of a command. If two clients use the same session, different commands can have the same
-    sequence number, and the checksum distinguishes them.
-    """
+    """Return a checksum that distinguishes commands with the same number, from two clients that share a session."""
     if command.HasField("put"):
         return check_of_put(command.put.key, command.put.value)
     plain = store_pb2.Command()

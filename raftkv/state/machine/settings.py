@@ -1,7 +1,6 @@
-"""Cluster settings: values that all members share, such as the number of voters. All settings are stored in one record,
-and this module only contains pure functions that compute changed settings.
+"""Cluster settings: values that all members share, such as the number of voters, in one record.
 
-Members can use cluster settings if the cluster version is at least `raftkv.version.SELF_REPAIR`.
+They need at least the cluster version `raftkv.version.SELF_REPAIR`.
 """
 
 from __future__ import annotations
@@ -17,9 +16,7 @@ _KEY = b"settings"
 
 
 def changed(settings: ClusterSettings, change: SettingsChange) -> ClusterSettings:
-    """Return the new cluster settings after a requested change. If a field contains a nested message, the whole message
-    is replaced.
-    """
+    """Return the settings after a change. A nested message is replaced as a whole."""
     if change.only_missing:
         return _overlaid(change.fields, settings)
     return _overlaid(settings, change.fields)

@@ -22,9 +22,7 @@ READ_BYTES: Final = 1 << 20
 
 
 def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes | RequestError]:
-    """Answer the requests one after the other, with a call of `read` for each. Returns the responses to the first
-    requests, and stops when the responses reach READ_BYTES.
-    """
+    """Call `read` for one request after the other, and stop when the responses reach READ_BYTES."""
     answers: list[bytes | RequestError] = []
     size = 0
     for request in requests:

@@ -7,10 +7,9 @@
 LMDB maps its file and trusts it. A truncated file would crash the process that reads it, so the seal is checked before
 LMDB opens a file.
 
-To install a received snapshot, its file is first moved into the state directory under a temporary name (`stage`).
-Before the received file becomes the new state, the metadata and the checksum at its end are cut off, and the file is
-synced. A single rename then replaces the old data file by the new one (`swap_in`). If the process crashes during this
-replacement, the directory contains either the old state or the new one.
+A received snapshot is moved into the state directory under a temporary name, loses its metadata and checksum, and is
+synced (`stage`). A single rename then replaces the data file (`swap_in`), so a crash leaves the old state or the new
+one.
 """
 
 from __future__ import annotations
@@ -43,9 +42,7 @@ _CHUNK_BYTES = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class Seal:
-    """The decoded seal of a snapshot file, which is a trailer that identifies the snapshot and contains a digest of the
-    file.
-    """
+    """The decoded trailer of a snapshot file, which identifies the snapshot and contains a digest of the file."""
 
     cluster_id: int
     meta: SnapshotMeta
@@ -53,11 +50,10 @@ class Seal:
 
 
 class PreparedSnapshot:
-    """A committed state that an open LMDB read transaction protects from changes, so that it can be copied. The method
-    `snapshot` writes this state to a file, and `stream` sends it to a client.
+    """A committed state that an open LMDB read transaction protects, so that it can be written to a file or streamed.
 
-    Until the snapshot is closed, LMDB keeps every page of the state, and the map cannot grow. A prepared snapshot must
-    be used exactly once, on any thread, or be closed.
+    Until it is closed, LMDB keeps all its pages, and the map cannot grow. Use it exactly once, on any thread, or close
+    it.
     """
 
     def __init__(self, environment: Environment, reader: Reader, cluster_id: int, meta: SnapshotMeta) -> None:
@@ -147,9 +143,7 @@ def verify_snapshot(path: Path) -> Seal:
 
 
 def _read_seal(path: Path, file: BinaryIO) -> tuple[Seal, int, bytes]:
-    """Return the decoded seal at the end of a snapshot file, the number of bytes that the digest in the seal covers,
-    and this digest.
-    """
+    """Return the seal of a snapshot file, the number of bytes that its digest covers, and the digest."""
     size = file.seek(0, os.SEEK_END)
     if size < _SEAL.size:
         raise CorruptionError(f"{path} is torn: {size} bytes")
@@ -166,9 +160,7 @@ def _read_seal(path: Path, file: BinaryIO) -> tuple[Seal, int, bytes]:
 
 
 def stage(path: Path, state: Path, seal: Seal) -> None:
-    """Move a snapshot file into the state directory, cut off the metadata and the checksum at its end, and sync the
-    file. Later, the function `swap_in` replaces the old data file by this snapshot.
-    """
+    """Prepare a snapshot for `swap_in`: move it into the state directory, cut off metadata and checksum, and sync it."""
     incoming = state / INCOMING_FILE
     with disk_errors(f"cannot take over the snapshot {path}"):
         try:
@@ -187,9 +179,7 @@ def stage(path: Path, state: Path, seal: Seal) -> None:
 
 
 def stage_copy(environment: Environment, reader: Reader, state: Path) -> None:
-    """Copy the state that `reader` sees to a new file in the state directory. The copy contains no free pages. The copy
-    is checked and synced before this function returns. Later, the function `swap_in` replaces the old data file by this
-    copy.
+    """Prepare a copy without free pages of the state that `reader` sees for `swap_in`. The copy is checked and synced.
 
     Raises:
         CorruptionError: the copy was damaged, and is deleted.
@@ -209,9 +199,8 @@ def stage_copy(environment: Environment, reader: Reader, state: Path) -> None:
 
 
 def swap_in(state: Path) -> None:
-    """Replace the old data file of the state machine by the new file that `stage` or `stage_copy` has prepared. This
-    process must have closed the state before it calls this function. If another process has opened the old file, for
-    example for a backup, it can continue to read this file.
+    """Replace the data file by the one that `stage` or `stage_copy` has prepared. This process must have closed the
+    state. Another process that has the old file open, such as a backup, can continue to read it.
     """
     with disk_errors(f"cannot swap in a snapshot in {state}"):
         (state / INCOMING_FILE).replace(state / DATA_FILE)

@@ -54,15 +54,11 @@ CREATING_DIRECTORY = "creating"
 LARGE_ANSWER_BYTES = 64 * 1024
 """Reading a response of this size takes about 0.1 ms, and reading a megabyte about 2 ms."""
 CHANGED_SESSIONS_MAX = 2_500
-"""Maximum number of changed client sessions between two commits. Writing this many changed sessions to the database
-takes about 20 ms.
-"""
+"""Maximum number of changed client sessions between two commits. Writing them takes about 20 ms."""
 
 
 class Postponed(Exception):
-    """Raised if a snapshot or a hash of the state must wait until many deletions are written to the database. The
-    caller must request the snapshot or the hash again after other jobs.
-    """
+    """A snapshot or a hash must wait until many deletions are written. The caller must ask again after other jobs."""
 
 
 class StateMachine:
@@ -71,8 +67,8 @@ class StateMachine:
     Invariants: `durable_index` is never higher than `applied_index`, and every entry is applied once, in the order of
     the indexes. The applied index and the data that it describes are always committed together.
 
-    If a method of the state machine raises any exception except RequestError and DiskFullError, the object must not be
-    used any more. If `commit` raises a DiskFullError, no applied entry is lost, and the caller can call `commit` again.
+    After any exception except RequestError and DiskFullError, the object must not be used any more. If `commit` raises
+    DiskFullError, no applied entry is lost, and it can be called again.
     """
 
     def __init__(self, path: Path, limits: StoreLimits, clock: Callable[[], float]) -> None:
@@ -97,13 +93,11 @@ class StateMachine:
         self._clock = clock
         self.commit_durations = Durations()
         self.has_read_large = False
-        """Whether the response to the last range request was so large that the event loop should not read the next one.
-        """
+        """Whether the last range response was so large that the event loop should not read the next one."""
         self.can_postpone = False
         """Whether `prepare_snapshot` and `prepare_hash` can raise `Postponed`."""
         self.while_committing: Callable[[], AbstractContextManager[None]] = nullcontext
-        """Creates a context manager that is active while a commit is written and synced. The state does not change
-        while this context manager is active.
+        """Creates a context manager that is active while a commit is written and synced. The state is frozen meanwhile.
         """
 
     @staticmethod
@@ -180,9 +174,7 @@ class StateMachine:
 
     @property
     def durable_index(self) -> int:
-        """Entries up to this index are in the last LMDB commit, so their effects survive a crash even if the log is
-        lost.
-        """
+        """Entries up to this index are in the last LMDB commit, and survive a crash even if the log is lost."""
         return self._durable_index
 
     @property
@@ -215,9 +207,7 @@ class StateMachine:
 
     @property
     def removed_revision(self) -> int:
-        """Revision up to which all compacted records were removed from disk. A compaction with `physical` is complete
-        when this value reaches the revision of the compaction.
-        """
+        """Revision up to which all compacted records are removed from disk. A `physical` compaction waits for this."""
         return self._store.removed_revision
 
     @property
@@ -231,30 +221,24 @@ class StateMachine:
 
     @property
     def clock(self) -> ClockView:
-        """The replicated clock, and the deadline of the lease that ends next. Only the state machine's thread may read
-        this property.
-        """
+        """The replicated clock, and the next deadline of a lease. Only the apply thread may read this."""
         return self.records.clock_view(self._store.leases)
 
     @property
     def operation_counts(self) -> OperationCounts:
-        """Number of operations since this node started, for metrics. If an error forces the node to apply log entries
-        again, their operations are counted twice.
-        """
+        """Operations since this node started, for metrics. Entries that are applied again after an error count twice."""
         return self._store.operation_counts
 
     def is_applied(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether a batch was applied. If a node receives a snapshot instead of the log entry with its own
-        batch, it gets no response to this batch, and calls `is_applied` instead.
-        """
+        """Return whether a batch was applied, for a node that got a snapshot instead of the entry with its batch."""
         return self.records.origins.is_applied(origin, incarnation, sequence)
 
     @property
     def is_ready(self) -> bool:
         """Whether another thread may read a few keys and apply a few puts now, while the state machine's thread waits.
 
-        Only the thread that owns the state machine may begin or abort its LMDB transaction. An LMDB transaction must
-        therefore be open already, and the new changes must certainly fit into LMDB's map.
+        Only the owning thread may begin or abort the LMDB transaction, so one must be open already, and the changes
+        must certainly fit into the map.
         """
         store = self._store
         is_whole = store.is_open and not store.deferred_deletions
@@ -263,18 +247,15 @@ class StateMachine:
     # --- apply --------------------------------------------------------------------------------------------------------
 
     def apply(self, entries: Sequence[Entry], *, wanted: tuple[int, int] | None = None) -> list[AppliedBatch]:
-        """Apply committed log entries in the order of their indexes. Reads see the changes of these entries
-        immediately, but the changes are on disk only after the next call of `commit`.
+        """Apply committed log entries in order. Reads see the changes at once; `commit` writes them to disk.
 
         Args:
-            entries: log entries. The first entry must follow `applied_index`.
-            wanted: (origin, incarnation) of the node whose batches need responses. No response is created for a batch
-                that was applied before.
+            entries: the first must follow `applied_index`.
+            wanted: (origin, incarnation) of the node whose batches need responses. A repeated batch gets none.
 
         Raises:
-            CorruptionError: an entry has content that this version of raftkv does not know, and therefore must not
-                skip.
-            DiskFullError: the disk is full, and none of the given log entries was applied.
+            CorruptionError: an entry has content that this version does not know, and must not skip.
+            DiskFullError: none of the entries was applied.
             StorageError
         """
         return result_of(self.apply_in_steps(entries, wanted=wanted))
@@ -282,8 +263,8 @@ class StateMachine:
     def apply_in_steps(
         self, entries: Sequence[Entry], *, wanted: tuple[int, int] | None = None
     ) -> Steps[list[AppliedBatch]]:
-        """Do the same as `apply`, but as a generator that yields between two steps. Between two steps, only single keys
-        may be read, and these reads do not see the command that is being applied.
+        """`apply` as a generator. Between two steps, only single keys may be read, and these reads do not see the
+        command that is being applied.
         """
         expected = self.applied_index + 1
         for offset, entry in enumerate(entries):
@@ -316,12 +297,11 @@ class StateMachine:
     # --- when the map is full -----------------------------------------------------------------------------------------
 
     def _retry_when_full(self, what: str, step: Callable[[], _T]) -> _T:
-        """Call the function `step`, which writes to the store. If LMDB's map is full,
-        abort the transaction, enlarge the map, apply uncommitted entries again, and call the function again.
+        """Call `step`, which writes to the store. If LMDB's map is full, make room and call it again. If the disk is
+        full, its changes are undone.
 
-        Usually, LMDB's map is enlarged after a commit, before the map is full. LMDB's map becomes full only if the
-        changes between two commits need more than half of the map. If the disk is full, the changes of the failed call
-        are undone.
+        The map usually grows after a commit, and fills up only if the changes between two commits need more than half
+        of it.
         """
         while True:
             try:
@@ -331,9 +311,8 @@ class StateMachine:
                 self._make_room(error)
 
     def _make_room(self, error: Exception) -> None:
-        """Undo the changes of a call that failed because LMDB's map or the disk was full. A full map or a full disk
-        aborts the LMDB transaction, so all log entries since the last commit are applied again. If LMDB's map was full,
-        enlarge the map; if the disk was full, raise the error again.
+        """Undo a call that failed on a full map or disk. Either aborts the LMDB transaction, so all entries since the
+        last commit are applied again. A full map is enlarged; for a full disk, the error is raised again.
         """
         self._store.abort()
         if isinstance(error, lmdb.MapFullError):
@@ -343,9 +322,7 @@ class StateMachine:
             raise error
 
     def _replay_unflushed(self) -> None:
-        """After a transaction was aborted, load the state of the last commit, and apply the later log entries again
-        without creating responses.
-        """
+        """After an abort, load the last commit, and apply the later entries again, without responses."""
         entries = self._unflushed.entries
         while True:
             self._load()
@@ -370,11 +347,9 @@ class StateMachine:
         return rpc_pb2.RangeResponse.FromString(self.range_bytes(request, caller))
 
     def range_bytes(self, request: rpc_pb2.RangeRequest, caller: Caller = NOBODY) -> bytes:
-        """Do the same as `range`, but return the response in serialized form. The header of the serialized response
-        only contains the revision.
+        """Like `range`, but return the serialized response, with only the revision in its header.
 
-        The caller can add the cluster, the member and the term by appending a serialized `RangeResponse(header=...)`,
-        because Protobuf merges concatenated messages.
+        Protobuf merges concatenated messages, so the caller can append the cluster, the member and the term.
         """
         self._judge.check_range(caller, request)
         with lmdb_errors("read"):
@@ -383,8 +358,8 @@ class StateMachine:
         return answer
 
     def gets(self, requests: Sequence[Get], caller: Caller = NOBODY) -> list[bytes | RequestError]:
-        """Answer several range requests, each of which reads a single key. Each response has the same form as the
-        result of `range_bytes`. If the responses become too large, the remaining requests are not answered.
+        """Answer several requests for single keys, like `range_bytes`. If the responses become too large, the remaining
+        requests are not answered.
         """
         with lmdb_errors("read"):
             answers = read_gets(self._store, self._judge, caller, requests)
@@ -399,12 +374,11 @@ class StateMachine:
         slice_keys: int = SLICE_KEYS,
         joined_bytes_max: int = ANSWER_BYTES_MAX,
     ) -> Iterator[bytes]:
-        """Do the same as `range_bytes`, but return an iterator that yields the response in pieces. After each piece of
-        the response, the state machine can apply further entries, commit, or remove compacted records.
+        """Like `range_bytes`, but yield the response in pieces, between which the state machine can apply entries,
+        commit, or remove compacted records.
 
-        The response always shows the state at the time of this call, even if keys change while the response is read.
-        The caller must exhaust or close the iterator, because physical compaction keeps the needed records until then.
-        Cached parts of the response are joined into pieces of up to `joined_bytes_max` bytes.
+        The response shows the state at the time of this call. The caller must exhaust or close the iterator, because
+        compaction keeps the needed records until then. Cached parts are joined up to `joined_bytes_max` bytes.
 
         Raises:
             Compacted, FutureRevision: raised when this method is called, not while the iterator runs.
@@ -414,8 +388,7 @@ class StateMachine:
         return _guarded(pieces)
 
     def read_txn(self, request: rpc_pb2.TxnRequest, caller: Caller = NOBODY) -> bytes:
-        """Return the serialized response to a txn that has only ranges (`commands.is_readonly`). The header of the
-        response to the txn only contains the revision.
+        """Return the serialized response to a txn with only ranges, with only the revision in its header.
 
         Raises:
             Compacted, FutureRevision, InvalidArgument, ResourceExhausted: see `read_txn_slices`.
@@ -425,9 +398,7 @@ class StateMachine:
     def txn_slices(
         self, request: rpc_pb2.TxnRequest, caller: Caller = NOBODY, slice_keys: int = SLICE_KEYS
     ) -> Iterator[bytes]:
-        """Do the same as `read_txn`, but return the response in pieces, like `range_slices`. The iterator raises the
-        errors that `read_txn` would raise.
-        """
+        """Like `read_txn`, but yield the response in pieces, as `range_slices` does. The iterator raises the errors."""
         assert commands.is_readonly(request), "a txn that writes goes through the log"
         self._judge.check_txn(caller, request)
         return _guarded(read_txn_slices(self._store, request, slice_keys=slice_keys))
@@ -445,14 +416,12 @@ class StateMachine:
         )
 
     def keep_history_for(self, reader: ChangeReader | None) -> None:
-        """Compaction keeps all changes that `reader` has not read yet. If `reader` is None, compaction does not wait
-        for any reader before it removes changes.
-        """
+        """Make compaction keep all changes that `reader` has not read yet. With None, it waits for no reader."""
         self._store.history_reader = reader
 
     def hash_kv(self, revision: int = 0) -> StateHash:
-        """Return a checksum of all keys at a revision; 0 means the current revision. The calling thread computes the
-        hash, which takes about 2 s per million keys.
+        """Return a checksum of all keys at a revision (0: the current one), without a commit. This blocks for about 2 s
+        per million keys, so it is for tests and the simulator; nodes use `prepare_hash`.
 
         Raises:
             Compacted, FutureRevision
@@ -460,13 +429,12 @@ class StateMachine:
         return self._retry_when_full("hash", lambda: hash_now(self._store, revision))
 
     def prepare_hash(self, revision: int = 0) -> Callable[[], StateHash]:
-        """Commit, and return a function that computes the same result as `hash_kv`. The caller must call the returned
-        function exactly once and without delay, on any thread.
+        """Commit, and return a function that computes `hash_kv`. Call it exactly once and without delay, on any thread.
 
         Raises:
-            Compacted, FutureRevision: the revision to hash was compacted, or does not exist yet.
-            ResourceExhausted: too many snapshots or hashes of the state are in progress.
-            DiskFullError, StorageError: the state machine could not commit its changes to disk.
+            Compacted, FutureRevision
+            ResourceExhausted: too many snapshots or hashes are in progress.
+            DiskFullError, StorageError: the commit failed.
         """
         revision = resolve_hash_revision(self._store, revision)
         self._finish_deferred()
@@ -480,11 +448,10 @@ class StateMachine:
     # --- commit and compaction ----------------------------------------------------------------------------------------
 
     def commit_due(self) -> bool:
-        """Return whether the state machine should commit now, because of the size of its changes or the time since the
-        last commit.
+        """Return whether to commit now, because of the size or the age of the changes.
 
-        The next commit is delayed while expired sessions or deferred deletions are processed in slices, because a
-        commit would have to finish all of them at once.
+        A commit waits while expired sessions or deferred deletions are processed in slices, because it would have to
+        finish them all at once.
         """
         has_many_sessions = self.records.sessions.changed_count >= CHANGED_SESSIONS_MAX
         return (has_many_sessions or self._unflushed.is_due()) and not self._has_deferred
@@ -494,12 +461,10 @@ class StateMachine:
         return self.records.sessions.has_expired or bool(self._store.deferred_deletions)
 
     def commit(self) -> None:
-        """Write all applied changes to disk, and return when they are synced. If nothing has changed since the last
-        commit, this method does nothing.
+        """Write all applied changes to disk, if there are any, and sync them.
 
         Raises:
-            DiskFullError: the disk is full, so nothing was written. No change is lost, and the caller can try again
-                when there is space.
+            DiskFullError: nothing was written or lost, and the caller can try again when there is space.
             CorruptionError, StorageError
         """
         if self._unflushed.is_empty:
@@ -523,9 +488,8 @@ class StateMachine:
         return self._store.removable_revision > max(0, self._store.removed_revision)
 
     def compact_some(self) -> bool:
-        """Delete some expired sessions, and write some tombstones of deferred deletions. If there are no expired
-        sessions and no deferred deletions, remove some compacted records. Returns whether another call might still find
-        something to delete or to remove. After a crash, uncommitted removals are repeated.
+        """Process some expired sessions and deferred deletions or, if there are none, remove some compacted records.
+        Returns whether there might be more to do. After a crash, uncommitted removals are repeated.
         """
         if self._has_deferred:
             self._do_deferred()
@@ -533,9 +497,8 @@ class StateMachine:
         return self._compact_slice()
 
     def compact_before_job(self) -> bool:
-        """Process some deferred deletions and expired sessions, and remove the compacted records whose removal is
-        overdue (`pacing`). Returns whether there are more sessions, deletions or compacted records, which the thread
-        can process while it is idle.
+        """Process some deferred deletions and expired sessions, and remove the compacted records that are overdue
+        (`compaction_pace`). Returns whether more is left, for when the thread is idle.
         """
         self._do_deferred()
         has_more = self._compaction_pace.before_job(self._compact_slice, is_compacted=self.compact_due())
@@ -552,9 +515,7 @@ class StateMachine:
         return has_more
 
     def _do_deferred(self) -> None:
-        """Delete a limited number of expired sessions, and write some tombstones of deferred deletions. Each call
-        processes only some of the sessions and deletions, because there can be very many of them.
-        """
+        """Delete some expired sessions, and write some tombstones of deferred deletions. There can be very many."""
         if self.records.sessions.has_expired:
             self._retry_when_full("expire", lambda: records.delete_expired_sessions(self._store, self.records))
         if self._store.deferred_deletions:
@@ -567,9 +528,8 @@ class StateMachine:
         self._written_last = 0
 
     def _finish_deferred(self) -> None:
-        """Prepare the immediate commit that a snapshot or a hash of the state needs. Before this commit, all expired
-        sessions must be deleted, and the tombstones of all deleted keys must be written. If this takes long, and
-        `can_postpone` is set, raise `Postponed`, so that the caller tries again later.
+        """Before the commit for a snapshot or a hash, which has to finish all expired sessions and deferred deletions:
+        raise `Postponed` if that would take long and `can_postpone` is set.
         """
         if self.can_postpone and self._has_deferred:
             self._do_deferred()
@@ -579,8 +539,7 @@ class StateMachine:
     # --- snapshots ----------------------------------------------------------------------------------------------------
 
     def prepare_snapshot(self) -> snapshot.PreparedSnapshot:
-        """Commit all changes, and return a snapshot of the committed state. The returned snapshot can be written to a
-        file on any thread, even while the state machine applies further entries.
+        """Commit, and return a snapshot that any thread can write to a file, even while further entries are applied.
 
         Raises:
             ResourceExhausted: too many snapshots or hashes of the state are in progress.
@@ -592,11 +551,9 @@ class StateMachine:
         return snapshot.PreparedSnapshot(self._store.environment, reader, self.records.cluster_id, self.records.applied)
 
     def install(self, path: Path, meta: SnapshotMeta, *, is_verified: bool = False) -> None:
-        """Replace the whole state by a received snapshot, and sync it. Before the replacement, this method waits for
-        all snapshots and hashes in progress.
+        """Replace the whole state by a received snapshot, and sync it, after all snapshots and hashes in progress.
 
-        The file at `path` is moved into the state directory. A crash at any point leaves either the old state or the
-        new one.
+        The file is moved into the state directory. A crash at any point leaves either the old state or the new one.
 
         Args:
             path: the file, preferably on the file system of the state directory.
@@ -604,8 +561,8 @@ class StateMachine:
             is_verified: whether `verify_snapshot` has already checked the file.
 
         Raises:
-            CorruptionError: the received file is damaged, belongs to another cluster, or does not match the description
-                in `meta`. After a CorruptionError, the state machine continues with its old state.
+            CorruptionError: the file is damaged, belongs to another cluster, or does not match `meta`. The state
+                machine continues with its old state.
             DiskFullError, StorageError
         """
         assert meta.index >= self.applied_index, f"snapshot at {meta.index} behind applied {self.applied_index}"
@@ -619,9 +576,8 @@ class StateMachine:
     def defragment(self) -> None:
         """Return free pages to the file system: commit, write a copy without free pages, and use that copy.
 
-        The defragmentation first waits until all snapshots and hashes in progress have ended. Then the defragmentation
-        takes as long as writing and reading the whole state. If the process crashes during the defragmentation, no data
-        is lost.
+        This waits for all snapshots and hashes in progress, and then takes as long as writing and reading the whole
+        state. A crash meanwhile loses no data.
 
         Raises:
             DiskFullError: there is no space for a second copy; nothing has changed.
@@ -642,10 +598,7 @@ class StateMachine:
         self._load()
 
     def close(self, *, commit: bool = True) -> None:
-        """Close the state machine, after a commit unless `commit` is False. This method must be called on the same
-        thread as the other methods of the state machine. Before it closes the database, this method waits for all
-        snapshots in progress.
-        """
+        """Commit unless `commit` is False, wait for all snapshots in progress, and close. Call it on the owning thread."""
         try:
             if commit:
                 self.commit()

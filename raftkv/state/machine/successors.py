@@ -1,8 +1,7 @@
-"""A member that has lost its data is replaced by its successor: a learner with a new ID at the same addresses. Pure
-functions.
+"""A member that has lost its data is replaced by its successor: a learner with a new ID at the same addresses.
 
-The ID of the new member is computed from the ID of the old one. If a node crashes while it is being replaced, it can
-therefore compute its new ID without any data, and find out that it was already replaced.
+The new ID is computed from the old one. A node that crashes during its replacement can therefore compute the new ID
+without any data, and find out that it was already replaced.
 """
 
 from __future__ import annotations
@@ -15,9 +14,7 @@ from raftkv.state.machine.members import MemberTable
 
 
 def rebuilding(member: rpc_pb2.Member) -> store_pb2.MemberChange:
-    """Return the membership change that replaces a member that has lost its data. In one step, this change removes the
-    member that has lost its data, and adds an empty learner at the same addresses.
-    """
+    """Return the change that removes a member with lost data and adds its successor, in one step."""
     new = rpc_pb2.Member(
         ID=_rebuilt_id(member.ID, votes=not member.isLearner), peerURLs=member.peerURLs, isLearner=True
     )
@@ -25,9 +22,7 @@ def rebuilding(member: rpc_pb2.Member) -> store_pb2.MemberChange:
 
 
 def current_member(table: MemberTable, node: NodeId) -> rpc_pb2.Member | None:
-    """Return the member with this ID, or the member that has replaced it after a loss of data. Returns None if the
-    member was removed and no other member has replaced it.
-    """
+    """Return the member with this ID, or its successor; None if it was removed without one."""
     while node in table.removed:
         successors = (_rebuilt_id(node, votes=votes) for votes in (True, False))
         known = [one for one in successors if one in table.removed or table.member(one) is not None]
@@ -38,9 +33,7 @@ def current_member(table: MemberTable, node: NodeId) -> rpc_pb2.Member | None:
 
 
 def has_lost_vote(table: MemberTable, node: NodeId) -> bool:
-    """Return whether this member is a learner that has replaced a voter with lost data. The voter might have lost its
-    data several times before it could vote again.
-    """
+    """Return whether this member is a learner that has replaced a voter with lost data, perhaps several times over."""
     member = table.member(node)
     if member is None or not member.isLearner:
         return False

@@ -1,8 +1,7 @@
 """Keeps the log entries that were applied since the last LMDB commit, and decides when the next commit is due.
 
-If LMDB's map or the disk is full, LMDB might lose all changes of the current transaction. The state machine then
-applies all entries since the last commit again. Keeping the entries since the last commit needs little memory, because
-the log in memory refers to the same objects.
+If LMDB's map or the disk is full, the transaction might be lost, and these entries are applied again. Keeping them
+needs little memory, because the log in memory refers to the same objects.
 """
 
 from __future__ import annotations
@@ -14,9 +13,7 @@ from raftkv.raft.types import Entry
 from raftkv.state.machine.config import StoreLimits
 
 OPERATION_BYTES_MAX: Final = 64 << 10
-"""Upper limit for the total size of the database pages that one operation changes. An operation on one key changes a
-few B-trees. In each B-tree, all pages from the root to the changed entry are written again.
-"""
+"""Upper limit for the pages that one operation changes: those from the root to one entry, in a few B-trees."""
 
 
 class Unflushed:
@@ -39,11 +36,9 @@ class Unflushed:
         self._since: float | None = None
 
     def note_change(self, operations: int = 0, *, removals: int = 0) -> None:
-        """Count operations. Removals of compacted records and other operations have separate counters, and a commit is
-        due when either counter reaches the limit.
-
-        Removals and other operations often change the same pages of the index. If removals and other operations are
-        committed together, much less data is written, and writes to the log are delayed less.
+        """Count operations. Removals of compacted records have their own counter, and a commit is due when either is at
+        the limit. Both often change the same index pages, so committing them together writes much less data, and delays
+        the log less.
         """
         self._operations += operations
         self._removals += removals

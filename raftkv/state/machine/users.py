@@ -108,8 +108,7 @@ def change_users(store: Store, table: UserTable, tokens: Tokens, change: store_p
 
 
 def sign_in(store: Store, table: UserTable, tokens: Tokens, request: store_pb2.SignIn) -> rpc_pb2.AuthenticateResponse:
-    """Store the token of a new login, unless the user's password was changed between the check of the password and this
-    log entry.
+    """Store the token of a new login, unless the password has changed since it was checked.
 
     Raises:
         FailedPrecondition, InvalidArgument: no token was stored.

@@ -1,5 +1,4 @@
-"""Records the key ranges of large deletions, so that watches of other keys do not have to wait until every deleted key
-has been read.
+"""Records the key ranges of large deletions, so that watches of other keys need not wait until they are read.
 
 A deletion of a million keys is one revision with a million records, which take seconds to read. All deleted keys lie
 between a first and a last key, and only watches of keys in this range can be affected.
@@ -10,15 +9,12 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 DELETIONS_MIN: Final = 1000
-"""Only deletions of at least this many keys are recorded as a range. For a smaller deletion, it is faster to read each
-deleted key than to compare the range of deleted keys with all watches.
-"""
+"""For a smaller deletion, reading each deleted key is faster than comparing their range with all watches."""
 
 
 class BulkDeletion(NamedTuple):
-    """A deletion of many keys within one revision. The changes of a revision are numbered, and the deleted keys have
-    the numbers from `start` up to, but not including, `end`. All deleted keys are between the keys `first` and `last`,
-    inclusive.
+    """A deletion of many keys between `first` and `last`, inclusive. Within their revision, the deletions have the
+    numbers from `start` up to, but not including, `end`.
     """
 
     start: int
@@ -28,8 +24,8 @@ class BulkDeletion(NamedTuple):
 
 
 class BulkDeletions:
-    """The deletions of many keys that the reader of new changes has not processed yet. Watches also work without the
-    records of large deletions, so these records are kept only in memory.
+    """The large deletions that the reader of new changes has not processed yet. They are kept only in memory, because
+    watches also work without them.
     """
 
     def __init__(self) -> None:
@@ -38,16 +34,12 @@ class BulkDeletions:
         self._by_revision: dict[int, list[BulkDeletion]] = {}
 
     def add(self, first: bytes, last: bytes, *, changes: int, count: int) -> None:
-        """Record a deletion of `count` keys, from `first` to `last`, by the current write. `changes` is the number of
-        all changes that the current write has made so far, including these `count` deletions.
-        """
+        """Record a deletion of `count` keys from `first` to `last`. With it, the current write has `changes` changes."""
         if count >= DELETIONS_MIN:
             self.of_write.append(BulkDeletion(changes - count, changes, first, last))
 
     def end_write(self, revision: int, *, is_read: bool) -> None:
-        """At the end of a write, record its large deletions under the write's revision. `is_read` is set if a reader
-        collects new changes for watches. If there is no reader of new changes, large deletions are not recorded.
-        """
+        """Record the large deletions of a write under its revision, but only if there is a reader of new changes."""
         if is_read:
             self._by_revision[revision] = self.of_write
         self.of_write = []
@@ -58,9 +50,7 @@ class BulkDeletions:
         self._by_revision.clear()
 
     def next_from(self, revision: int) -> tuple[int, list[BulkDeletion]] | None:
-        """Return the first revision at or after `revision` that has large deletions, together with these deletions.
-        Records about earlier revisions are deleted, because the reader no longer needs them.
-        """
+        """Return the first revision from `revision` on that has large deletions, with them. Earlier ones are dropped."""
         while self._by_revision:
             first = min(self._by_revision)
             if first >= revision:
@@ -69,7 +59,5 @@ class BulkDeletions:
         return None
 
     def drop(self, revision: int) -> None:
-        """Delete the record of the large deletions in a revision, because the reader of new changes has processed this
-        revision.
-        """
+        """Drop the large deletions of a revision that the reader has processed."""
         self._by_revision.pop(revision, None)

@@ -41,13 +41,9 @@ _DATABASES = (
     {b"revisions": 0, b"index": DUPLICATES, b"meta": 0} | dict.fromkeys(_LEASES, 0) | {b"lease_keys": DUPLICATES}
 )
 _LONG_KEYS = {b"long_index": DUPLICATES, b"long_order": 0, b"long_lease_keys": DUPLICATES}
-"""The databases for keys that are too long for LMDB. A data file contains either all three databases for long keys or
-none of the three, because they are created together with the first long key.
-"""
+"""The databases for long keys. They are created together, so a data file has all three or none."""
 _OLD_COUNTERS_BYTES = {32: "checksums", 44: "leases"}
-"""An old file format is recognized by the size of the record that contains the store's counters, in bytes. Each size is
-mapped to the feature that the old format lacks.
-"""
+"""Old file formats, by the size of their record of counters, with the feature that they lack."""
 _unpack_checksum = VERSION_CHECKSUM.unpack
 
 
@@ -102,9 +98,8 @@ def _check_records(file: PageFile, trees: dict[bytes, Tree]) -> None:
 
 
 def _set_hashes_of_meta(file: PageFile, meta: Tree) -> tuple[int, int]:
-    """Check the checksum of every record in the database `meta`. Returns two sums of checksums that are stored in the
-    file: one for all index entries, and one for all leases. If the file contains no commit yet, both sums of checksums
-    are 0.
+    """Check every record in `meta`, and return the stored sums of the checksums of all index entries and of all leases.
+    Before the first commit, both are 0.
     """
     set_hash = lease_hash = 0
     for leaf in file.leaves(meta):
@@ -118,9 +113,7 @@ def _set_hashes_of_meta(file: PageFile, meta: Tree) -> tuple[int, int]:
 
 
 def _sums_of_index(file: PageFile, index: Tree, salt: int) -> tuple[int, int]:
-    """Return two sums: the sum of the checksums of all index entries, and the sum of the value checksums that are
-    stored in the index entries.
-    """
+    """Return the sum of the checksums of all index entries, and the sum of the value checksums that they contain."""
     set_hash = values = 0
     for leaf in file.leaves(index):
         for key, packed in leaf:

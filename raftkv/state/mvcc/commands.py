@@ -1,9 +1,8 @@
 """Applies the commands Put, DeleteRange, Txn and Compaction with the same results as etcd 3.4.
 
-Each function either applies one command, or raises a `RequestError` and changes nothing. Only if the response to a
-command is too large, the function raises an error although it has applied the command (see `work_limit`). These
-functions only set the field `revision` in the response header, and the server adds the other fields. Only the node
-whose client waits needs a response, so other nodes pass `wanted=False`, and no response is created.
+Each function either applies one command, or raises a `RequestError` and changes nothing. The only exception is a
+response that is too large (`work_limit`): then the command was applied. Response headers get only `revision`, and the
+server adds the rest. Nodes without a waiting client pass `wanted=False`, and create no response.
 
 Every node applies every command, so a command that crashes these functions would stop all nodes.
 
@@ -59,8 +58,11 @@ SLICES_PER_STEP = 10
 
 
 def put(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> rpc_pb2.PutResponse | None:
-    """Raises: NotFound if the lease does not exist. InvalidArgument if the key is invalid, or if the put must keep the
-    previous value of a key that does not exist.
+    """Apply a put.
+
+    Raises:
+        NotFound: the lease does not exist.
+        InvalidArgument: the key is invalid, or the put must keep the value or lease of a key that does not exist.
     """
     _check_put(store, request.key, request.lease)
     response = _put(store, request, wanted)
@@ -76,9 +78,7 @@ def reads_previous(request: rpc_pb2.PutRequest | store_pb2.CommandColumns.Puts) 
 
 
 def _put(store: Store, request: rpc_pb2.PutRequest, wanted: bool) -> rpc_pb2.PutResponse | None:
-    """Apply a put, which can be one of several changes in the current write. If this function raises an error, the
-    store is unchanged.
-    """
+    """Apply a put as one change of the current write. After an error, the store is unchanged."""
     key = request.key
     if not reads_previous(request):
         store.put(key, request.value, request.lease)
@@ -135,9 +135,8 @@ def delete_range_in_steps(
 def _delete_range(
     store: Store, request: rpc_pb2.DeleteRangeRequest, wanted: bool, work: Allowance, answers: Allowance
 ) -> Steps[tuple[int, ResponseParts | None]]:
-    """Delete all keys in a range. The deletion can be one of several changes in the current write. Returns the number
-    of deleted keys. If the client has requested the previous values, the second result contains them as the serialized
-    field `prev_kvs`; otherwise it is None.
+    """Delete a range as part of the current write. Returns the number of keys, and the serialized field `prev_kvs` if
+    it was requested.
     """
     store.operation_counts.deletes += 1
     keys: list[bytes] = []
@@ -186,9 +185,7 @@ def _leased(pieces: list[Slice]) -> Iterator[tuple[bytes, int]]:
 
 @dataclass(slots=True)
 class _Plan:
-    """The branch (`success` or `failure`) that a txn executes, with the chosen branches of its nested txns. Before a
-    txn changes anything, it evaluates the comparisons of all nested txns, too.
-    """
+    """The branch that a txn executes, with those of its nested txns. All are chosen before anything changes."""
 
     succeeded: bool
     steps: list[_Step]
@@ -255,9 +252,7 @@ def _completed(response: _M, rest: ResponseParts | None, revision: int) -> _M | 
 
 
 def is_readonly(request: rpc_pb2.TxnRequest) -> bool:
-    """Return whether a txn contains only range requests, so that it can be answered without a log entry. As in etcd, a
-    nested txn counts as a write.
-    """
+    """Return whether a txn has only ranges, and needs no log entry. As in etcd, a nested txn counts as a write."""
     return all(op.WhichOneof("request") == "request_range" for ops in (request.success, request.failure) for op in ops)
 
 
@@ -296,9 +291,8 @@ def _flat(plan: _Plan) -> Iterator[_Step]:
 
 
 def check_range(store: Store, request: rpc_pb2.RangeRequest, present: int) -> None:
-    """Check the revision that a range request in a txn asks for. In a txn, a negative revision does not mean the
-    current revision, unlike in other requests. In a txn, a negative revision below the compact revision causes the same
-    error as a compacted revision, as in etcd.
+    """Check the revision of a range in a txn. As in etcd, a negative one does not mean the current revision here, and
+    counts as compacted if it is below the compact revision.
     """
     if request.revision > present:
         raise FutureRevision(FUTURE_REVISION)
@@ -307,9 +301,7 @@ def check_range(store: Store, request: rpc_pb2.RangeRequest, present: int) -> No
 
 
 def _run(store: Store, plan: _Plan, results: ResponseParts | None, work: Allowance, answers: Allowance) -> Steps[None]:
-    """Execute the operations of a txn that was already checked. If `results` is not None, append the result of each
-    operation.
-    """
+    """Execute the operations of a checked txn, and append their results to `results` unless it is None."""
     for kind, steps in groupby(plan.steps, key=type):
         if kind is tuple:
             puts = cast("list[Put]", list(steps))
@@ -326,9 +318,7 @@ def _run(store: Store, plan: _Plan, results: ResponseParts | None, work: Allowan
 def _run_step(
     store: Store, step: _Step, results: ResponseParts | None, work: Allowance, answers: Allowance
 ) -> Steps[None]:
-    """Execute one operation of a txn, and append the result to `results`. Large parts of a result are added in
-    steps.
-    """
+    """Execute one operation of a txn, and append its result to `results`, a large one in steps."""
     match step:
         case rpc_pb2.PutRequest():
             put = _put_in_txn(store, step, wanted=results is not None)
@@ -367,14 +357,11 @@ def _run_step(
 
 
 def _put_in_txn(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> rpc_pb2.PutResponse:
-    """Apply a put whose result or new value depends on the previous version of the key. The function `_check_put` has
-    already checked that the previous version of the key and the put's lease exist. If `wanted` is not set, the result
-    does not contain the previous version.
+    """Apply a put with options, which `_check_put` has accepted. Without `wanted`, the result lacks the previous
+    version.
 
-    The module `validate` rejects a txn that deletes a key and then puts it with its previous value or lease. Only logs
-    of earlier versions can contain a txn that first deletes a key and then puts it with its previous value or lease. If
-    a log of an earlier version contains a put that keeps the value or the lease of a deleted key, every member stores
-    an empty value or no lease.
+    `validate` rejects a txn that deletes a key and then puts it with its previous value or lease, but logs of earlier
+    versions can contain one. Every member then stores an empty value or no lease.
     """
     response = None
     if (request.ignore_value or request.ignore_lease) and store.latest(request.key) is None:
@@ -400,8 +387,8 @@ def succeeds(store: Store, request: rpc_pb2.TxnRequest, work: Allowance, revisio
 
 
 def _holds(store: Store, compare: rpc_pb2.Compare, work: Allowance, revision: int) -> Generator[bytes, None, bool]:
-    """Return whether a comparison holds for every key in its range. If a key does not exist, its revisions, version and
-    lease are compared as 0, and a comparison with its value always fails.
+    """Return whether a comparison holds for every key in its range. For a missing key, the numbers are compared as 0,
+    and a comparison of the value fails.
     """
     found = yield from work.match_in_steps(store, compare, _matcher(store, compare, work), revision)
     return _holds_without_keys(compare) if found is None else found

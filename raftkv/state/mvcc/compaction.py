@@ -1,21 +1,17 @@
 """Physical compaction: deletes old records from disk in small slices, after no read can see them any more.
 
-Compaction processes records in the order of their revisions. Compaction begins where the last slice ended, and stops at
-the compact revision. If a key was written again before the compact revision, reads can no longer return the key's older
-versions, so compaction removes these versions. Compaction also removes tombstones. Changes at the compact revision
-itself are not removed before the next compaction, because a watch can still begin at this revision. The duration of a
-compaction depends on the number of writes since the previous compaction, not on the number of keys. A compaction needs
-no additional memory. The counters in the database contain the revision up to which records were removed, so a restarted
-node continues from there.
+Compaction walks the records in the order of their revisions, from where the last slice ended up to the compact
+revision. It removes tombstones, and the older versions of keys that were written again. Changes at the compact revision
+itself stay until the next compaction, because a watch can still begin there. The duration depends on the number of
+writes since the previous compaction, not on the number of keys, and no additional memory is needed. The counters in the
+database record the progress, so a restarted node continues from there.
 
-Each key in a slice is looked up only once in the index. When a slice is processed, at most one older version of each
-key still exists, because earlier slices have removed the others. In the index, a key's version from an earlier slice
-comes directly before the key's first version in the current slice. When a version is deleted at LMDB's cursor, the
-cursor moves to the key's next version. After the versions of a slice were deleted from the index, their values are
-deleted together.
+Each key in a slice is looked up only once in the index. Earlier slices have left at most one older version of it,
+directly before its first version in this slice. Deleting a version moves LMDB's cursor to the next one. The values of
+the deleted versions are then deleted together.
 
-The progress of the removal differs between nodes, but results of reads and hashes do not. The module
-`raftkv.state.machine.compaction_pace` decides when the next slice of compacted records is removed.
+The progress differs between nodes, but results of reads and hashes do not. `raftkv.state.machine.compaction_pace`
+decides when the next slice is removed.
 """
 
 from __future__ import annotations
@@ -24,16 +20,13 @@ from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, REVISION_BYTES, SU
 from raftkv.state.mvcc.store import Store
 
 SLICE_BYTES = 1 << 20
-"""If the values of the processed records reach this total size, in bytes, the slice ends. It would not be enough to
-limit the number of records in a slice, because a single value can be as large as a request.
-"""
+"""A slice also ends when its values reach this size, because a single value can be as large as a request."""
 
 _unpack_version = VERSION.unpack
 
 
 def compact_some(store: Store, *, records: int) -> bool:
-    """Check up to `records` records, and remove those that no read can see any more. Returns False if there are no more
-    compacted records to remove.
+    """Check up to `records` records, and remove those that no read can see. Returns False if none are left.
 
     Raises:
         lmdb.MapFullError
@@ -52,8 +45,8 @@ def compact_some(store: Store, *, records: int) -> bool:
 
 
 def _walk(store: Store, end: bytes, records: int) -> tuple[dict[bytes, list[bytes]], bytes]:
-    """Read the next slice of records. Return the revisions of these records, grouped by user key, and the revision at
-    which the slice ends. If fewer than `records` records are left, the slice ends at `end`.
+    """Return the revisions of the next records by user key, and the revision at which the slice ends: `end` if fewer
+    than `records` are left.
     """
     store.begin()
     cursor = store.revisions_cursor
@@ -78,10 +71,8 @@ def _walk(store: Store, end: bytes, records: int) -> tuple[dict[bytes, list[byte
 
 
 def _remove_superseded(store: Store, written: dict[bytes, list[bytes]]) -> None:
-    """Remove all versions of each key that are older than the key's last version in this slice. If the last version of
-    a key in this slice is a tombstone, the tombstone is also removed.
-
-    Versions that were written at the compact revision or later are not removed.
+    """Remove the versions of each key before its last one in this slice, and the last one if it is a tombstone.
+    Versions from the compact revision on stay.
     """
     kept = REVISION.pack(store.compact_revision, 0)
     removed: list[tuple[bytes, bytes]] = []

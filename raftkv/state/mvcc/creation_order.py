@@ -3,13 +3,11 @@
     [locks/a/, locks/a0)  ──►  17 locks/a/4754, 21 locks/a/4757, 22 locks/a/475a
 
 Each member of the queue behind a lock asks for the last key that was created before its own
-(`raftkv.pb.key_queue_requests`). If the request of each member of the queue read the whole queue, n members would need
-n² steps.
+(`raftkv.pb.key_queue_requests`). If each request read the whole queue, n members would need n² steps.
 
-The first search by create revision in a long range adds the keys of the range to this cache, and every write updates
-the cache. Like the cache in `key_blocks`, this cache is computed from the index, is never stored on disk, and is
-emptied when the state is loaded again. The content of this cache might differ between nodes, so the result of a log
-entry must not depend on the cache.
+The first such search in a long range caches its keys, and every write updates them. Like `key_blocks`, the cache is
+computed from the index, never stored, and emptied when the state is loaded again. It can differ between nodes, so the
+result of a log entry must not depend on it.
 """
 
 from __future__ import annotations
@@ -20,21 +18,13 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 RANGE_KEYS_MIN: Final = 100
-"""Minimum number of keys in a cached range. If a range has fewer keys, it is not cached, because reading it from the
-index takes no longer.
-"""
+"""A range with fewer keys is not cached, because reading it from the index takes no longer."""
 KEYS_MAX: Final = 50_000
-"""Maximum number of keys in all cached ranges together. A full cache of key ranges needs about 10 MB. When the cached
-ranges together have more keys than this, the least recently read ranges are removed from the cache.
-"""
+"""Maximum number of keys in all cached ranges: about 10 MB. Beyond it, the least recently read ranges are dropped."""
 RANGES_MAX: Final = 16
-"""Maximum number of cached ranges. The limit is low, because every write must check whether each cached range contains
-the written key.
-"""
+"""Maximum number of cached ranges. It is low, because every write must check each of them."""
 DELETIONS_MAX: Final = 100
-"""If a deletion has at most this number of keys, each key is removed from the cached ranges. After a larger deletion,
-the affected ranges are removed from the cache, because it is faster to read them again.
-"""
+"""After a deletion of more keys, the affected ranges are dropped, because reading them again is faster."""
 
 Range = tuple[bytes, bytes]
 """The start of a key range, and its end, which is not part of the range."""
@@ -57,9 +47,7 @@ class Place(NamedTuple):
 
 
 class CreationOrder:
-    """The keys of one range, by create revision. A read adds all existing keys of the range, in several steps. Keys
-    that are created or deleted during this read are recorded, too.
-    """
+    """The keys of one range, by create revision. A read adds them in steps, and changes meanwhile are recorded, too."""
 
     def __init__(self) -> None:
         self.is_complete = False
@@ -67,9 +55,7 @@ class CreationOrder:
         self._ordered: list[Created] = []
         """The keys in the order of their creation; empty until all existing keys of the range were added."""
         self._gone: set[bytes] = set()
-        """Keys that were deleted while a read was still copying the keys of this range to the cache. If the read later
-        adds one of the deleted keys to the range, this key must be ignored.
-        """
+        """Keys that were deleted while the range was being read, and that must be ignored if the read adds them."""
 
     def __len__(self) -> int:
         return len(self._revisions)
@@ -99,9 +85,8 @@ class CreationOrder:
             del self._ordered[bisect_left(self._ordered, (revision, key))]
 
     def place(self, *, is_last: bool, revision_max: int) -> Place:
-        """Find the key that was created first or last in this range, considering only create revisions up to
-        `revision_max`; 0 means no limit. If several keys have the same create revision, the alphabetically first one is
-        returned, as in etcd.
+        """Find the key that was created first or last, up to `revision_max` (0: no limit). Of several with the same
+        create revision, the alphabetically first one is returned, as in etcd.
         """
         ordered = self._ordered
         matched = bisect_right(ordered, revision_max, key=_revision_of) if revision_max else len(ordered)
@@ -116,12 +101,9 @@ class CreationOrders:
 
     def __init__(self) -> None:
         self._complete: dict[Range, CreationOrder] = {}
-        """Ranges whose existing keys are all in the cache. The most recently read range is at the end of the
-        dictionary.
-        """
+        """Ranges whose keys are all in the cache, with the most recently read one last."""
         self._incomplete: dict[Range, weakref.ref[CreationOrder]] = {}
-        """Ranges to which a read is still adding keys. The references to these ranges are weak, so that a range is
-        deleted if its read was abandoned.
+        """Ranges that are still being read. The references are weak, so that an abandoned read leaves nothing behind.
         """
 
     def __len__(self) -> int:
@@ -139,9 +121,7 @@ class CreationOrders:
         return order
 
     def begin(self, range_: Range) -> CreationOrder | None:
-        """Begin to cache the keys of a range. Returns None if another read is already adding the keys of this range to
-        the cache.
-        """
+        """Begin to cache the keys of a range. Returns None if another read is already doing so."""
         known = self._incomplete.get(range_)
         if known is not None and known() is not None:
             return None
@@ -152,9 +132,7 @@ class CreationOrders:
         return order
 
     def end(self, range_: Range, order: CreationOrder) -> None:
-        """The read of this range has added the last key, so the cached range is complete. If the range has too few or
-        too many keys, it is removed from the cache.
-        """
+        """Mark a range as complete after its last key was added, or drop it if it has too few or too many keys."""
         known = self._incomplete.get(range_)
         if known is None or known() is not order:
             return  # During this read, the cache was emptied, or many keys of the range were deleted.
@@ -165,9 +143,7 @@ class CreationOrders:
             self._make_room()
 
     def change(self, key: bytes, created: int) -> None:
-        """Update the cached ranges after a key was created or deleted. `created` is the create revision, or 0 after a
-        deletion.
-        """
+        """Update the cached ranges after a key was created at revision `created`, or deleted (0)."""
         incomplete = ((range_, order) for range_, known in self._incomplete.items() if (order := known()) is not None)
         for (start, end), order in (*self._complete.items(), *incomplete):
             if start <= key < end:
@@ -179,9 +155,7 @@ class CreationOrders:
             self._make_room()
 
     def delete_all(self, keys: Sequence[bytes]) -> None:
-        """Record the deletion of several keys, which are given in ascending order. If there are many deleted keys, all
-        cached ranges that contain some of them are removed from the cache.
-        """
+        """Record the deletion of keys, given in ascending order. If they are many, the affected ranges are dropped."""
         if len(keys) <= DELETIONS_MAX:
             for key in keys:
                 self.change(key, 0)

@@ -5,11 +5,10 @@ A deletion of many keys is one revision, and takes effect for all reads at once:
     deletion  revision 17:  k/0 k/1 k/2 k/3 k/4 k/5 …         a put of k/4 writes its tombstone first
               records       17.0 17.1 17.2  ·    ·   ·         the others follow, slice by slice
 
-Until the tombstone of a key is written, the index ends with the version that was deleted, and the key is still in the
-list of its lease. Until a tombstone is written, every read of the index and of a lease's keys must therefore check
-whether the key was already deleted. When keys are deleted, each tombstone immediately gets its number within the
-revision. The stored data is therefore the same on every member, even if the members write the tombstones at different
-times. Before each commit, all remaining tombstones are written.
+Until its tombstone is written, a key's last version in the index is the deleted one, and its lease still lists it.
+Every read of the index and of a lease's keys must therefore check for deferred deletions. Each tombstone gets its
+number within the revision at once, so all members store the same data, whenever they write it. All remaining tombstones
+are written before each commit.
 """
 
 from __future__ import annotations
@@ -22,15 +21,12 @@ from raftkv.state.mvcc.schema import VERSION
 Record = tuple[int, int]
 """Revision of a change, and its number within this revision."""
 Tombstones = tuple[int, Sequence[int], Sequence[bytes], bool]
-"""Some tombstones of one deletion: their revision, their numbers within this revision, the deleted keys, and whether
-any of the deleted keys might have been attached to a lease.
+"""Some tombstones of one deletion: their revision, their numbers in it, the keys, and whether any might have a lease.
 """
 
 
 class _Deletion:
-    """One deletion of many keys, whose tombstones are written in slices. The deletion of `keys[n]` is change number
-    `sub + n` within revision `main`.
-    """
+    """One deletion of many keys. That of `keys[n]` is change number `sub + n` of revision `main`."""
 
     __slots__ = ("has_leases", "keys", "main", "position", "sub", "written")
 
@@ -43,9 +39,7 @@ class _Deletion:
         self.position = 0
         """For all keys before this position in `keys`, the tombstones are already written."""
         self.written: set[int] = set()
-        """Positions in `keys` of the deleted keys that were put again. Before a deleted key can be put again, its
-        tombstone must be written.
-        """
+        """Positions of the keys that were put again, and whose tombstones had to be written first."""
 
     def find(self, key: bytes) -> int | None:
         """Return the position of a deleted key whose tombstone is not written yet, or None for any other key."""
@@ -78,28 +72,23 @@ class DeferredDeletions:
         self._deletions.clear()
 
     def add(self, main: int, sub: int, keys: Sequence[bytes], *, has_leases: bool) -> None:
-        """Record that existing keys were deleted, and that their tombstones will be written later. The keys must be in
-        ascending order. `main` is the revision of the deletion. The changes within a revision are numbered, and `sub`
-        is the number of the first tombstone. `has_leases` tells whether any of the deleted keys is attached to a lease.
-        A key is detached from its lease when its tombstone is written.
+        """Record the deletion of existing keys, in ascending order, at revision `main` from change number `sub` on.
+        `has_leases` tells whether any of them has a lease, from which it is detached when its tombstone is written.
         """
         self._deletions.append(_Deletion(main, sub, keys, has_leases))
 
     # --- reads --------------------------------------------------------------------------------------------------------
 
     def revision_of(self, key: bytes) -> int | None:
-        """If this key was deleted and its tombstone is not written yet, return the revision of the deletion; otherwise
-        return None.
-        """
+        """Return the revision at which a key was deleted, if its tombstone is not written yet; otherwise None."""
         for deletion in self._deletions:
             if deletion.find(key) is not None:
                 return deletion.main
         return None
 
     def with_tombstones(self, keys: list[bytes], versions: list[bytes]) -> list[bytes]:
-        """Replace the version of each deleted key by a tombstone, if the deletion is not written to the index yet.
-        `keys` contains neighbouring keys in ascending order, and `versions` contains the latest version of each of
-        these keys in the index.
+        """Replace the versions of deleted keys by their unwritten tombstones. `keys` are neighbours in ascending order,
+        and `versions` are their latest versions in the index.
         """
         deleted: dict[bytes, bytes] = {}
         for deletion in self._deletions:
@@ -108,9 +97,7 @@ class DeferredDeletions:
         return list(map(deleted.get, keys, versions)) if deleted else versions
 
     def without_deleted(self, keys: list[bytes]) -> list[bytes]:
-        """Return `keys` without the deleted keys whose tombstones are not written to the index yet. `keys` must be in
-        ascending order.
-        """
+        """Return `keys`, which must be in ascending order, without those whose tombstones are still to be written."""
         deleted = {key for one in self._deletions for key in one.between(keys[0], keys[-1])} if keys else None
         return [key for key in keys if key not in deleted] if deleted else keys
 
@@ -129,9 +116,7 @@ class DeferredDeletions:
     # --- writes -------------------------------------------------------------------------------------------------------
 
     def take(self, key: bytes) -> Tombstones | None:
-        """If a key was deleted and its tombstone is not written yet, return the tombstone; otherwise return None. The
-        caller must write the returned tombstone to the index immediately, because this object no longer stores it.
-        """
+        """Remove and return the unwritten tombstone of a key, if there is one. The caller must write it at once."""
         for deletion in self._deletions:
             position = deletion.find(key)
             if position is not None:
@@ -140,9 +125,7 @@ class DeferredDeletions:
         return None
 
     def take_next(self, count: int) -> Tombstones:
-        """Return up to `count` tombstones that are not written yet. The caller must write the returned tombstones to
-        the index immediately, because this object no longer stores them.
-        """
+        """Remove and return up to `count` unwritten tombstones. The caller must write them at once."""
         deletion = self._deletions[0]
         start = deletion.position
         end = deletion.position = min(start + count, len(deletion.keys))

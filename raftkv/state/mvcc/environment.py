@@ -1,5 +1,5 @@
-"""An LMDB environment: opens it, grows its map, copies it, and translates its errors. The modules `schema` and `store`
-define what the databases in this environment contain.
+"""An LMDB environment: opens it, grows its map, copies it, and translates its errors. `schema` and `store` define the
+content.
 
 This module follows LMDB's rules:
 
@@ -56,24 +56,20 @@ GROWTH_FACTOR = 2
 READERS_MAX = 126
 """Size of LMDB's reader table, which cannot grow. Every open read transaction needs a slot in this table."""
 VIEWS_MAX = 64
-"""Maximum number of LMDB read transactions that other threads can have open at the same time, for example to write
-snapshots.
-"""
+"""Maximum number of open read transactions of other threads, for example to write snapshots."""
 VERSIONS_PER_PAGE_MIN = 36
 """A key with more than this number of versions has index pages of its own, which LMDB's statistics do not count."""
 
 LMDB_09: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.split(".")[0]) >= 3 else {}
-"""Option of `lmdb.open` for the file format of LMDB 0.9, which `lmdb_file` reads. py-lmdb 3 can also write that of LMDB
-1.0.
-"""
+"""Option of `lmdb.open` for the file format of LMDB 0.9, which `lmdb_file` reads. py-lmdb 3 can also write 1.0."""
 
 _SPACE_TEXTS = tuple(os.strerror(number) for number in NO_SPACE)
 _SHORT_WRITE_TEXT = os.strerror(errno.EIO)
 """Text of the error that LMDB reports if only a part of a write succeeded, usually because the disk is full."""
 PIECE_BYTES = 1 << 18
 NO_SPACE_BYTES = 64 << 20
-"""If LMDB could write only a part of its data, and less than this number of bytes is free on the disk, the error is
-reported as a full disk. The limit is above 0, because a commit that fails on a full disk frees some disk space again.
+"""A partial write counts as a full disk if less than this is free. The limit is above 0, because a failed commit frees
+some space again.
 """
 _CORRUPTION = (
     lmdb.CorruptedError,
@@ -237,15 +233,11 @@ class Environment:
         return own if long is None else (*own, long.index, long.order, long.lease_keys)
 
     def create_long_keys(self, txn: lmdb.Transaction[bytes]) -> None:
-        """Create the databases for long keys. If this transaction is not committed, the new databases disappear
-        again.
-        """
+        """Create the databases for long keys. They disappear again unless the transaction is committed."""
         self.long_keys = self._open_long_keys(txn)
 
     def _open_long_keys(self, txn: lmdb.Transaction[bytes] | None = None) -> LongKeyDatabases:
-        """Open the databases for long keys. If a write transaction `txn` is given, create databases that do not exist.
-        If the databases do not exist and `txn` is None, this method raises lmdb.NotFoundError.
-        """
+        """Open the databases for long keys. If they are missing, create them in `txn`, or raise lmdb.NotFoundError."""
         create = txn is not None
         return LongKeyDatabases(
             self._env.open_db(b"long_index", txn=txn, create=create, dupsort=True),
@@ -254,9 +246,7 @@ class Environment:
         )
 
     def _check_length(self, data: Path) -> None:
-        """Check that the data file has the length that its header contains. LMDB does not check the length of the file,
-        and reading beyond its end would crash the process.
-        """
+        """Check that the file is as long as its header says. LMDB does not, and would crash reading beyond its end."""
         expected = self.committed_bytes
         actual = data.stat().st_size
         if actual < expected:
@@ -270,9 +260,7 @@ class Environment:
             return self._env.begin(write=True)
 
     def reader(self) -> Reader:
-        """Begin a read transaction that shows the last committed state. Only the store itself may use this method.
-        LMDB's reader table always has a free slot for the store.
-        """
+        """Begin a read transaction on the committed state. Only for the store itself, which always finds a free slot."""
         with self._readers_changed:
             with lmdb_errors("begin a read transaction"):
                 txn = self._env.begin(buffers=False)
@@ -313,9 +301,7 @@ class Environment:
 
     @property
     def file_bytes(self) -> int:
-        """Disk space that the data file takes. The data file is as long as the map, but sparse, so it usually takes
-        less space than its length.
-        """
+        """Disk space that the data file takes. It is as long as the map, but sparse."""
         return (self.path / DATA_FILE).stat().st_blocks * 512
 
     @property
@@ -346,9 +332,7 @@ class Environment:
             self._set_map(GROWTH_FACTOR * self.map_bytes)
 
     def grow_if_half_full(self) -> bool:
-        """If LMDB's map is half full and no read transaction is open, enlarge the map. The caller never has to wait
-        until a read transaction ends.
-        """
+        """Enlarge the map if it is half full and no read transaction is open. Never waits."""
         with self._readers_changed:
             if self._readers or GROWTH_FACTOR * self.committed_bytes < self.map_bytes:
                 return False
@@ -356,9 +340,7 @@ class Environment:
             return True
 
     def _set_map(self, size: int) -> None:
-        """Set the size of the map. The data file is enlarged before the map, so that no page of the map can lie beyond
-        the end of the file.
-        """
+        """Set the size of the map. The file is enlarged first, so that no page can lie beyond its end."""
         size = _round_up(size)
         data = self.path / DATA_FILE
         try:
@@ -373,8 +355,7 @@ class Environment:
     # --- copies and closing -------------------------------------------------------------------------------------------
 
     def copy_to(self, descriptor: int, reader: Reader) -> None:
-        """Write the state that `reader` sees to a file, without free pages. Any thread can call this method, and the
-        store can write new changes in the meantime.
+        """Write the state that `reader` sees to a file, without free pages: on any thread, while the store changes.
 
         Raises:
             CorruptionError, DiskFullError, StorageError

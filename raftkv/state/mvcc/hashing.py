@@ -1,10 +1,9 @@
 """Computes etcd's HashKV, a checksum of all keys, with which nodes can compare their data. Nodes with equal revision
 and compact revision have equal hashes.
 
-The hash is computed over the index entries and the values in their stored form, in the order of the keys. The hash
-covers no compacted records, because nodes remove these records from disk at different times. While the hash is
-computed, each value is also compared with its own checksum. The hash differs from etcd's hash, because etcd hashes its
-own file format.
+The hash covers the index entries and the stored values, in the order of the keys, but no compacted records, which nodes
+remove at different times. Each value is also compared with its own checksum. The result differs from etcd's, because
+etcd hashes its own file format.
 """
 
 from __future__ import annotations
@@ -29,9 +28,7 @@ _unpack_checksum = VERSION_CHECKSUM.unpack
 
 @dataclass(frozen=True, slots=True)
 class StateHash:
-    """`hash` is the checksum of all keys at `revision`. The hash does not cover the records that were compacted at
-    `compact_revision`.
-    """
+    """The checksum of all keys at `revision`, without the records that were compacted at `compact_revision`."""
 
     hash: int
     compact_revision: int
@@ -69,9 +66,7 @@ def resolve_hash_revision(store: Store, revision: int) -> int:
 
 
 def hash_now(store: Store, revision: int) -> StateHash:
-    """Compute the hash of the current state, including uncommitted changes, on the apply thread. Hashing takes about 2
-    µs per record.
-    """
+    """Hash the current state, including uncommitted changes, on the apply thread. Takes about 2 µs per record."""
     revision = resolve_hash_revision(store, revision)
     store.write_deferred()
     number = hash_view(store.txn, _databases_of(store), revision, store.compact_revision)
@@ -79,9 +74,7 @@ def hash_now(store: Store, revision: int) -> StateHash:
 
 
 def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
-    """Return a function that computes the hash of the last committed state. The caller must call the returned function
-    exactly once, and can do so on any thread. Before this call, the store must have committed all its changes.
-    """
+    """Return a function that hashes the state, which must be committed. Call it exactly once, on any thread."""
     assert not store.dirty, "the counters are ahead of what is committed"
     databases, compact_revision, reader = _databases_of(store), store.compact_revision, store.reader()
 

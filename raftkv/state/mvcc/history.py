@@ -1,8 +1,7 @@
 """Reads old and new changes of keys for watches, one slice at a time, in the order in which the changes were made.
 
-The database `revisions` stores changes in the order in which they were made, so the cost of a read depends on the
-number of changes read, not on the size of the store. Both old and new changes are read by this code, so a watch misses
-no change and gets no change twice when it catches up.
+The database `revisions` has this order, so a read costs by the number of changes, not by the size of the store. The
+same code reads old and new changes, so a watch that catches up misses none and gets none twice.
 """
 
 from __future__ import annotations
@@ -168,9 +167,8 @@ class ChangeReader:
     def _records(
         self, store: Store, records: int, size: int, end: int | None
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-        """Return the stored records from the reader's position on, and the key of the next record. The returned key is
-        None if no further record is before revision `end`. The result ends before the first deletion whose tombstone is
-        not written yet (`deferred_deletions`).
+        """Return the stored records from the reader's position on, and the key of the next one, or None if it is not
+        before revision `end`. The result ends before the first unwritten tombstone (`deferred_deletions`).
         """
         store.begin()
         unwritten = store.deferred_deletions.first_from(self._main)
@@ -212,9 +210,7 @@ class ChangeReader:
 
 
 def _spans(store: Store, revision: int, bulk: list[BulkDeletion], records: int) -> list[tuple[bytes, bytes]] | None:
-    """Return key ranges that contain all keys that were changed in a revision. If the revision contains more than
-    `records` changes that do not belong to a large deletion, the result is None.
-    """
+    """Return ranges that contain all changed keys of a revision; None if over `records` are in no large deletion."""
     spans = [(deletion.first, deletion.last) for deletion in bulk]
     store.begin()
     cursor = store.revisions_cursor
@@ -246,11 +242,7 @@ def _change(store: Store, revision_key: bytes, stored: bytes, previous: bool, kn
 
 
 def _checked_key(store: Store, revision_key: bytes, stored: bytes) -> bytes:
-    """Return the user key that a stored value contains. The checksum of the value must match the checksum in the index.
-
-    Raises:
-        CorruptionError
-    """
+    """Return the user key of a stored value. Raises CorruptionError unless it matches its checksum in the index."""
     if stored[:1] == tags.KV_KEY:
         key = user_key_of(stored)
         index, place = store.place_of(key)

@@ -1,6 +1,4 @@
-"""Estimates, from a sample, which share of the stored data belongs to old versions of keys. An exact result would
-require reading the whole database.
-"""
+"""Estimates the share of old versions in the stored data from a sample, without reading the whole database."""
 
 from __future__ import annotations
 
@@ -16,8 +14,7 @@ SAMPLES: Final = 200
 
 
 def prepare_history_share(store: Store) -> Callable[[], float]:
-    """Return a function that estimates which share of the stored bytes belongs to old versions of keys. The returned
-    function must be called once, on any thread.
+    """Return a function that estimates the share of old versions in the stored bytes. Call it once, on any thread.
 
     Raises:
         ResourceExhausted: too many snapshots or hashes of the state are in progress.

@@ -3,13 +3,12 @@
     keys      a  b  c  d  e   f  g  h  i   j k l …            x  y
     blocks   [a ─────────── f): 5 [f ─── j): 4    not read yet   [x ─ end): 2
 
-A read that scans keys stores their number in blocks, and every write updates these numbers. A later read adds up the
-numbers of keys in the cached blocks, and searches the index only between these blocks. Reads skip blocks whose keys are
-all deleted. If clients read a block of keys repeatedly, the serialized keys and values are cached, too, until one of
-the keys is written.
+A read that scans keys stores their number in blocks, and every write updates these numbers. A later read adds them up,
+and searches the index only between the blocks. It skips blocks whose keys are all deleted. If a block is read
+repeatedly, its serialized keys and values are cached, too, until one of them is written.
 
-Blocks are computed from the index, are never stored on disk, and are deleted when the state is loaded again. Each
-member caches different blocks of keys, so the result of a log entry must not depend on the cache.
+Blocks are computed from the index, never stored, and deleted when the state is loaded again. They differ between
+members, so the result of a log entry must not depend on them.
 """
 
 from __future__ import annotations
@@ -18,9 +17,7 @@ from bisect import bisect_left, bisect_right, insort
 from typing import Final
 
 BLOCKS_MAX: Final = 16_384
-"""Maximum number of blocks, which take about 5 MB of memory. When there are this many blocks, all of them are deleted,
-and later reads create new ones.
-"""
+"""This many blocks take about 5 MB. At the limit, all are deleted, and later reads create new ones."""
 
 
 ANSWER_BYTES_MAX: Final = 8 << 20
@@ -79,14 +76,11 @@ class KeyBlocks:
     def count(
         self, start: bytes, end: bytes | None, revision: int, *, only_empty: bool = False
     ) -> tuple[int, bytes | None]:
-        """Return the total number of keys in a series of adjacent blocks, which begins with the block at `start`.
-        Counting stops at the first key that is in no cached block. Counting also stops at a block in which a key was
-        created or deleted after `revision`. If `only_empty` is set, the count ends at the first block that contains a
-        key.
+        """Count the keys in adjacent blocks from `start` on. Counting stops at a key in no block, at a block in which a
+        key was created or deleted after `revision`, and with `only_empty` at the first block with a key.
 
         Returns:
-            The number of keys, and the key at which the count ended. The returned key is None if the cached blocks
-            extend to `end`.
+            The number of keys, and the key at which the count ended; None if the blocks extend to `end`.
         """
         total = 0
         find = self._blocks.get
@@ -100,23 +94,21 @@ class KeyBlocks:
         return total, start
 
     def next_border(self, start: bytes, end: bytes | None) -> bytes | None:
-        """Return the key at which a read that begins at `start` must end. This key is the next start or end of a cached
-        block, or `end` if that comes first.
-        """
+        """Return where a read from `start` must end: at the next start or end of a block, or at `end` if that is first."""
         position = bisect_right(self._starts, start)
         around = self._around(start)
         border = around.end if around else self._starts[position] if position < len(self._starts) else None
         return end if border is None or (end is not None and end < border) else border
 
     def learn(self, start: bytes, end: bytes | None, count: int, revision: int) -> Block | None:
-        """Add a block for the keys from `start` to `end`. A read at `revision` has found `count` keys between `start`
-        and `end`, and none of these keys was created or deleted later.
+        """Add a block from `start` to `end`, in which a read at `revision` has found `count` keys. None of them was
+        created or deleted later.
 
-        No cached block may begin or end inside the new block (`next_border`). If the new block is the beginning or the
-        end of a larger block, the rest of the larger block is kept.
+        No cached block may begin or end inside the new one (`next_border`). If it is the beginning or the end of a
+        larger block, the rest of that is kept.
 
         Returns:
-            The cached block that begins and ends at the same keys as the new block, or None if there was no such block.
+            The cached block with the same borders, or None if there was none.
         """
         around = self._around(start)
         if around is not None:
@@ -135,9 +127,7 @@ class KeyBlocks:
         return None
 
     def keep(self, block: Block, answer: bytes, revision: int, *, keys_only: bool) -> None:
-        """Cache a part of a range response. `answer` contains the serialized KeyValue messages of one block, as they
-        were at `revision`. The caller must ensure that no key in this block was written after `revision`.
-        """
+        """Cache the serialized KeyValues of one block at `revision`. No key in it may have been written since."""
         if not block.count:
             return  # Reads skip an empty block, which can also be merged with its neighbour.
         self._answer_bytes -= len(block.answers.get(keys_only, b""))
@@ -158,10 +148,8 @@ class KeyBlocks:
         keys_max: int,
         bytes_max: int = ANSWER_BYTES_MAX,
     ) -> tuple[bytes, int, bytes | None]:
-        """Return the cached responses of several adjacent blocks as one response, for a read that begins at `start`.
-
-        The joined responses have at most `bytes_max` bytes, but the first cached response is returned even if it is
-        larger.
+        """Return the joined cached responses of adjacent blocks from `start` on, with at most `bytes_max` bytes, unless
+        the first one is larger.
 
         Returns:
             The serialized keys, their number, which is at most `keys_max`, and the key at which the cached responses
@@ -210,9 +198,8 @@ class KeyBlocks:
                 self._merge_empty(block)
 
     def _merge_empty(self, block: Block) -> None:
-        """Merge a block that has no keys with the block directly before it, if that block has no keys either. Without
-        merging, many empty blocks would remain where clients use keys as a queue: they delete the first keys and append
-        new ones.
+        """Merge an empty block with an empty one directly before it. Otherwise, many would remain where clients use
+        keys as a queue, deleting the first ones and appending new ones.
         """
         position = bisect_left(self._starts, block.start)
         if position:

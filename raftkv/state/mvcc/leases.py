@@ -66,9 +66,7 @@ class Leases:
         self._is_next_known = False
         self._next_deadline_ms: int | None = None
         self.known = set[int]()
-        """IDs of some existing leases that were recently used. Unlike the database, this set can also be read during a
-        commit.
-        """
+        """IDs of some existing, recently used leases. Unlike the database, they can be read during a commit."""
 
     def begin(self, txn: lmdb.Transaction[bytes], environment: Environment, long_keys: LongKeys | None) -> None:
         """Use a new write transaction for all later operations."""
@@ -81,9 +79,7 @@ class Leases:
 
     @property
     def set_hash(self) -> int:
-        """A hash of all stored leases and their keys. Nodes with the same applied index have the same hash, and any
-        difference in an entry changes the hash.
-        """
+        """A hash of all leases and their keys, which is equal on nodes with the same applied index."""
         return self._set_hash & SET_HASH_MASK
 
     # --- leases -------------------------------------------------------------------------------------------------------
@@ -113,18 +109,14 @@ class Leases:
         return self._next_deadline_ms
 
     def next_due(self) -> Lease | None:
-        """If a lease has expired, return the lease with the earliest deadline; otherwise return None. If several leases
-        have the earliest deadline, return the one with the smallest ID.
-        """
+        """Return the expired lease with the earliest deadline, and of several the smallest ID; or None."""
         if not self._deadlines.first():
             return None
         deadline_ms, lease_id = DEADLINE.unpack(self._deadlines.key())
         return self.get(lease_id) if deadline_ms <= self.clock_ms else None
 
     def by_deadline(self) -> Iterator[int]:
-        """Yield the IDs of all leases, beginning with the lease that expires first. While the caller iterates, no lease
-        may be added, renewed or removed.
-        """
+        """Yield the IDs of all leases by deadline. Meanwhile, no lease may be added, renewed or removed."""
         if not self._deadlines.first():  # `iternext` starts at the current entry of the cursor.
             return iter(())
         return (DEADLINE.unpack(key)[1] for key in self._deadlines.iternext(keys=True, values=False))
@@ -177,9 +169,7 @@ class Leases:
         return [key for key in keys if self._deletions.revision_of(key) is None]
 
     def next_short_key(self, lease_id: int, start: bytes) -> bytes | None:
-        """Return the first key at or after `start` that is attached to this lease; None if there is none. This method
-        ignores keys that are too long for LMDB.
-        """
+        """Return the lease's first key at or after `start`, ignoring long keys; None if there is none."""
         if self._deletions:
             return next((key for key in self.keys(lease_id) if key >= start and len(key) <= KEY_BYTES_MAX), None)
         packed = LEASE_ID.pack(lease_id)
@@ -201,9 +191,7 @@ class Leases:
         self._set_hash -= crc32(packed + place, salt)
 
     def detach_all(self, lease_id: int, keys: Sequence[bytes]) -> None:
-        """Detach keys from a lease. `keys` must be in ascending order. If `keys` contains all keys of the lease, they
-        are detached with a single database operation.
-        """
+        """Detach keys, in ascending order, from a lease. If they are all of its keys, one database operation does it."""
         packed = LEASE_ID.pack(lease_id)
         short = [key for key in keys if len(key) <= KEY_BYTES_MAX]
         if short and self._keys.set_key(packed) and self._keys.count() == len(short):

@@ -77,9 +77,7 @@ class Meta(NamedTuple):
 
 
 class PageFile:
-    """An LMDB file that no process writes to. Read each tree only once, because a page that is read twice is reported
-    as damage.
-    """
+    """An LMDB file that no process writes to. Read each tree only once: a page that is read twice counts as damage."""
 
     def __init__(self, path: Path) -> None:
         """Raises: CorruptionError (the meta pages are damaged, or the file is truncated), StorageError."""
@@ -198,9 +196,7 @@ class PageFile:
     # --- pages --------------------------------------------------------------------------------------------------------
 
     def page(self, number: int, kind: int) -> bytes:
-        """Return a page of a tree. `kind` is the expected kind of page, for example a leaf. Raises CorruptionError if
-        the page is of another kind.
-        """
+        """Return a page of a tree. Raises CorruptionError unless it is of the expected `kind`, such as a leaf."""
         self._meet(number, 1)
         data = self._read(number * self._page_bytes, self._page_bytes)
         found, _, flags, _, _ = _HEADER.unpack_from(data)
@@ -254,9 +250,7 @@ class _Walk:
             raise self._file.damaged(f"a tree has {found} branches, leaves and overflow pages, not {said}")
 
     def descend(self, number: int, depth: int, low: bytes | None, high: bytes | None) -> Iterator[list[Pair]]:
-        """Yield all records in the subtree that begins at this page. If a key is lower than `low`, or not lower than
-        `high`, the file is damaged.
-        """
+        """Yield all records below this page. A key below `low`, or not below `high`, means that the file is damaged."""
         if depth == 1:
             yield from self._leaf(number, low, high)
             return
@@ -317,9 +311,7 @@ class _Walk:
             raise self._file.damaged(f"page {number} holds a key that the pages above it do not lead to")
 
     def _duplicates(self, key: bytes, data: bytes, flags: int) -> Iterator[list[Pair]]:
-        """Return the values of a key that has several values. If a key has several values, LMDB stores them in a small
-        page inside the key's node, or in a separate tree.
-        """
+        """Return the several values of a key, which LMDB stores in a small page inside its node, or in a separate tree."""
         if not self._tree.flags & DUPLICATES:
             raise self._file.damaged(f"the node of {key!r} is of kind {flags:#x}")
         if flags == _DUPLICATES | _SUBTREE:
@@ -349,9 +341,7 @@ class _Walk:
 
 
 def _pointers(data: bytes) -> tuple[tuple[int, ...], int]:
-    """Return the positions of all nodes (LMDB's records) in a page, and the total size of the nodes. LMDB stores the
-    nodes at the end of the page, without gaps.
-    """
+    """Return the positions of a page's nodes (LMDB's records), and their total size. They fill the end of the page."""
     _, _, _, lower, upper = _HEADER.unpack_from(data)
     count = lower - _HEADER_BYTES >> 1
     pointers = struct.unpack_from(f"<{count}H", data, _HEADER_BYTES)

@@ -58,9 +58,7 @@ class LongKeys:
         self._values = txn.cursor(environment.revisions)
 
     def enter(self, key: bytes) -> int:
-        """Add a new key to the tree that stores the order of the long keys. The store keeps the sum of the checksums of
-        all entries. Returns the difference between the new and the old sum.
-        """
+        """Add a new key to the tree of the keys' order. Returns the change of the sum of all checksums."""
         change = 0
         for node, piece, is_last in _pieces(key):
             flags = self._flags(node + piece)
@@ -68,9 +66,7 @@ class LongKeys:
         return change
 
     def leave(self, key: bytes) -> int:
-        """Remove a key from the tree that stores the order of the long keys. The key must have no versions any more.
-        The store keeps the sum of the checksums of all entries. Returns the difference between the new and the old sum.
-        """
+        """Remove a key without versions from the tree of the keys' order. Returns the change of the sum of checksums."""
         change, gone = 0, _ENDS
         for node, piece, _ in reversed(list(_pieces(key))):
             flags = self._flags(node + piece)
@@ -82,9 +78,7 @@ class LongKeys:
         return change
 
     def in_range(self, start: bytes, end: bytes | None) -> Iterator[bytes]:
-        """Yield the long keys from `start` up to `end`, in ascending order. While the caller iterates, no long key may
-        be added or removed.
-        """
+        """Yield the long keys from `start` up to `end`, in order. Meanwhile, none may be added or removed."""
         order = self._order
         key = self._next(start, end, is_after=False)
         while key is not None and (end is None or key < end):
@@ -108,8 +102,8 @@ class LongKeys:
         return user_key_of(self._values.get(self.index.found_version()[:REVISION_BYTES], b""))
 
     def _next(self, start: bytes, end: bytes | None, *, is_after: bool) -> bytes | None:
-        """Return the first long key at or after `start`; if `is_after` is set, `start` itself is skipped. If all these
-        keys are at or after `end`, the result might be None.
+        """Return the first long key from `start` on, or after it with `is_after`. If it is at or after `end`, the
+        result might be None.
         """
         way = list(_pieces(start)) or [(_ROOT, b"", True)]
         for depth in reversed(range(len(way))):
@@ -129,9 +123,8 @@ class LongKeys:
         return None
 
     def _first(self, before: bytes, end: bytes | None) -> bytes | None:
-        """Return the first long key with the prefix `before`. There must be at least one long key with the prefix
-        `before`. If the prefix shows that the key is at or after `end`, return None, because reading a whole long key
-        takes up to 20 ms.
+        """Return the first long key with the prefix `before`; there must be one. If the prefix shows that it is at or
+        after `end`, return None, because reading a whole long key takes up to 20 ms.
         """
         if end is not None and before >= end:
             return None
@@ -173,9 +166,7 @@ def _order_hash(place: bytes, flags: int) -> int:
 
 
 def _pieces(key: bytes) -> Iterator[tuple[bytes, bytes, bool]]:
-    """Divide a key into pieces. For each piece, yield the tree node under which the piece is stored, the piece itself,
-    and whether it is the last piece of the key.
-    """
+    """Yield for each piece of a key: the tree node under which it is stored, the piece, and whether it is the last."""
     digest = sha256()
     node = _ROOT
     for at in range(0, len(key), PIECE_BYTES):

@@ -1,6 +1,4 @@
-"""Reads a data file that no process writes to, for `snapshot status`. This module does not lock the file. The module
-`checking` must already have checked the file.
-"""
+"""Reads a checked data file (`checking`) that no process writes to, for `snapshot status`, without locking it."""
 
 from __future__ import annotations
 
@@ -78,9 +76,7 @@ def summarize(path: Path, *, meta_key: bytes) -> Summary:
 
 
 def _count_keys(txn: lmdb.Transaction[bytes], databases: Databases) -> int:
-    """Return the number of keys that exist. The last index entry of a deleted key is a tombstone, whose version number
-    is 0.
-    """
+    """Return the number of keys whose last index entry is not a tombstone, which has version 0."""
     count = 0
     for index in (databases.index, *(() if databases.long_index is None else (databases.long_index,))):
         with txn.cursor(index) as cursor:

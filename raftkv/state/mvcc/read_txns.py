@@ -1,6 +1,4 @@
-"""Answers txns that only read. If a txn reads many keys, it is answered in slices between other work. All slices show
-the state at the revision at which the txn began.
-"""
+"""Answers txns that only read, long ones in slices between other work, all at the revision at which they began."""
 
 from __future__ import annotations
 
@@ -16,9 +14,8 @@ from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
 
 
 def read_txn_slices(store: Store, request: rpc_pb2.TxnRequest, *, slice_keys: int = SLICE_KEYS) -> Iterator[bytes]:
-    """Yield the serialized response to the txn in pieces, some of which can be empty. In the header, only `revision` is
-    set. Between two pieces of the response, the caller may write to the store, commit, or compact. The iterator can
-    raise an error after it has already yielded some pieces.
+    """Yield the serialized response in pieces, some of them empty, with only `revision` in the header. Between two
+    pieces, the caller may write, commit, or compact. An error can come after some pieces.
 
     Raises:
         Compacted, FutureRevision: a range that the txn reads has a revision that is compacted or does not exist yet, or

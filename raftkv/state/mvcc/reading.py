@@ -1,10 +1,8 @@
-"""Range requests with all of etcd's options. Ranges are read in slices of keys, which are directly appended to the
-serialized response.
+"""Range requests with all of etcd's options. Ranges are read in slices, which are appended to the serialized response.
 
-Stored values are serialized KeyValues, and protobuf merges concatenated messages. A response can therefore be joined
-from stored bytes, without creating a message object for each key. The server appends another header, which contains the
-cluster, the member and the term. Protobuf merges the server's header with the header from this module, which contains
-the revision.
+Stored values are serialized KeyValues, and protobuf merges concatenated messages, so a response is joined from stored
+bytes, without a message object per key. The header has only the revision; the server appends another one with the
+cluster, the member and the term.
 
 Two peculiarities of etcd 3.4 are kept: `count` in the response is the number of keys in the range before filters and
 limit are applied. If a request names a field to sort by, but no sort order, the limit is applied in key order, and only
@@ -66,19 +64,17 @@ def read_range_slices(
     looked: Looked = None,
     present: int | None = None,
 ) -> Iterator[bytes]:
-    """Yield the same response as `read_range`, but in pieces, some of which can be empty. Producing one piece of the
-    response takes about as long as reading `slice_keys` keys or a megabyte.
+    """Yield the response of `read_range` in pieces, some of them empty. Each takes about as long as reading
+    `slice_keys` keys or a megabyte.
 
-    Between two pieces of the response, the caller may write to the store, commit, or compact. The revision to read is
-    determined when this method is called, not when the iterator runs. Compaction keeps the records of this revision
-    until the iterator ends or is closed. `looked` is called with each slice of keys that was read, so that the caller
-    can limit the work. Cached parts of the response are joined into pieces of up to `joined_bytes_max` bytes. `present`
-    is an earlier revision that the read uses instead of the store's current revision. The caller must call
-    `Store.pinned`, so that compaction keeps the records that a read at revision `present` needs.
+    Between two pieces, the caller may write, commit, or compact. The revision is fixed by this call, and compaction
+    keeps its records until the iterator ends or is closed. `looked` gets each slice of keys, so that the caller can
+    limit the work. Cached parts are joined up to `joined_bytes_max` bytes. `present` replaces the store's current
+    revision by an earlier one, which the caller must pin (`Store.pinned`).
 
     Raises:
-        Compacted, FutureRevision: the call itself raises these errors, not the iterator. The iterator can only raise
-            Compacted, which happens if a snapshot has replaced the state since this call.
+        Compacted, FutureRevision: raised by the call. The iterator only raises Compacted, if a snapshot has replaced
+            the state.
     """
     store.operation_counts.ranges += 1
     if present is None:
@@ -139,8 +135,7 @@ def _header(revision: int) -> bytes:
 
 
 def pinned(store: Store, revision: int, pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield all items of `pieces`. While `pieces` are being read, compaction keeps the records that a read at
-    `revision` needs.
+    """Yield all `pieces`, while compaction keeps the records that a read at `revision` needs.
 
     Raises:
         Compacted: a snapshot has replaced the state since the read began.
@@ -155,9 +150,7 @@ def pinned(store: Store, revision: int, pieces: Iterator[bytes]) -> Iterator[byt
 def _plain_pieces(
     store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, joined_bytes_max: int
 ) -> Iterator[bytes]:
-    """Do the same as `_range_pieces`, but use the cached blocks, which is only possible for requests without sorting
-    and filters.
-    """
+    """Like `_range_pieces`, but with the cached blocks, for requests without sorting and filters."""
     limit = max(request.limit, 0)
     left = 0 if request.count_only else limit or sys.maxsize
     end = None if request.range_end == FROM_KEY else request.range_end
@@ -208,9 +201,7 @@ def _plain_pieces(
 def _range_pieces(
     store: Store, request: RangeRequest, slices: Iterator[Slice], present: int, slice_keys: int
 ) -> Iterator[bytes]:
-    """Yield the response in pieces: first the keys and values of each slice, and at the end the header, `more` and
-    `count`.
-    """
+    """Yield the keys and values of each slice, and at the end the header, `more` and `count`."""
     limit = max(request.limit, 0)
     count = 0
     matched = 0
@@ -249,9 +240,7 @@ def _range_pieces(
 
 
 def _is_search_by_creation(request: RangeRequest) -> bool:
-    """Return whether the request searches a range for the key that was created first or last. Clients that wait for a
-    lock send such requests.
-    """
+    """Return whether the request asks for the key that was created first or last, as waiters for a lock do."""
     return (
         request.limit == 1
         and request.sort_target == RangeRequest.CREATE
@@ -265,9 +254,7 @@ def _is_search_by_creation(request: RangeRequest) -> bool:
 def _created_pieces(
     store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int
 ) -> Iterator[bytes]:
-    """Answer a request for the key that was created first or last in a range. The response is the same as that of
-    `_range_pieces`. When a range is searched for the first time, its keys are cached.
-    """
+    """Like `_range_pieces`, for the key that was created first or last. The first search caches the range."""
     start, end = request.key, request.range_end
     is_present = store.read_revision == revision  # The read is at the current revision.
     order = store.creation_orders.find((start, end)) if is_present else None
@@ -300,9 +287,7 @@ def _found_pieces(store: Store, found: list[Found], *, keys_only: bool) -> Itera
 
 
 def _value_pieces(store: Store, keys: list[bytes], versions: list[bytes], *, keys_only: bool) -> Iterator[bytes]:
-    """Yield the encoded `kvs` fields of a range response, which contain the keys and values, in pieces of limited
-    size.
-    """
+    """Yield the encoded `kvs` fields of a range response, in pieces of limited size."""
     if keys_only:
         yield _fields(list(map(_without_value, keys, versions)))
         return
@@ -340,9 +325,7 @@ def _without_value(key: bytes, packed: bytes) -> bytes:
 
 
 def _filter(request: RangeRequest) -> Callable[[Found], bool] | None:
-    """If the request limits the revisions of the keys, return a function that checks a key against these limits;
-    otherwise return None. As in etcd, 0 means no limit.
-    """
+    """Return a function that checks a key against the request's revision limits; None if all are 0 (no limit)."""
     min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
     min_create, max_create = request.min_create_revision, request.max_create_revision
     if not (min_mod or max_mod or min_create or max_create):
@@ -378,9 +361,7 @@ class _Order:
         self._store = store
         self._limit = limit or None
         self._kept_max = limit if 0 < limit <= SLICE_KEYS else None
-        """If the request has a small limit, only this number of keys is kept while sorting; None means that all keys
-        are kept.
-        """
+        """Number of keys that are kept while sorting, for a small limit; None keeps all."""
         self._target = request.sort_target
         self._is_descending = request.sort_order == RangeRequest.DESCEND
         self._runs: list[list[tuple[Any, Found]]] = []

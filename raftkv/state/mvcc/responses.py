@@ -18,8 +18,8 @@ NO_RESULT: Final = tags.field(tags.TXN_RESULTS, b"")
 
 @dataclass(frozen=True, slots=True)
 class LargeResponse:
-    """A large DeleteRangeResponse or TxnResponse in serialized form, as a list of parts. The parts are not joined,
-    because copying a large response takes long. In the header, only `revision` is set.
+    """A large serialized DeleteRangeResponse or TxnResponse, in parts, because joining them takes long. Its header has
+    only `revision`.
     """
 
     parts: list[bytes]
@@ -27,9 +27,7 @@ class LargeResponse:
 
 
 class ResponseParts:
-    """The parts of a serialized message, in which small parts are joined. `size` is the total size of all parts, in
-    bytes.
-    """
+    """The parts of a serialized message, of `size` bytes in total. Small parts are joined."""
 
     __slots__ = ("_done", "_small", "_small_bytes", "size")
 
@@ -52,10 +50,7 @@ class ResponseParts:
             self._join()
 
     def add_result(self, tag: bytes, start: bytes, rest: ResponseParts | None = None) -> None:
-        """Append the result of one operation to the serialized response of a txn. `start` and `rest` are the first and
-        the second part of the serialized result. `tag` selects the field of the ResponseOp message that contains the
-        result.
-        """
+        """Append a txn operation's serialized result, `start` and then `rest`, as the field `tag` of a ResponseOp."""
         self.add(tags.nested_head(tags.TXN_RESULTS, tag, len(start) + (rest.size if rest else 0)) + start)
         for part in rest.all() if rest else ():
             self.add(part)

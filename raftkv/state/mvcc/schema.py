@@ -49,16 +49,12 @@ COUNTERS_KEY = b"mvcc"
 LEASE_ID = struct.Struct(">q")
 """The ID of a lease, as the key of its records in the database. As in etcd, a lease ID can be any number except 0."""
 LEASE = struct.Struct(">QQ")
-"""A stored lease, which consists of the granted TTL in seconds and the deadline, by the replicated clock, in
-milliseconds.
-"""
+"""A stored lease: the granted TTL in seconds, and the deadline by the replicated clock, in milliseconds."""
 DEADLINE = struct.Struct(">Qq")
 """A key in the database `lease_deadlines`: the deadline of a lease, then its ID."""
 LEASES_SALT, LEASE_DEADLINES_SALT, LEASE_KEYS_SALT = 1, 2, 3
 LONG_INDEX_SALT, LONG_ORDER_SALT, LONG_LEASE_KEYS_SALT = 4, 5, 6
-"""Start values for the checksums of entries. Each database has its own start value, so that a checksum shows if an
-entry was moved to another database.
-"""
+"""Start values for checksums, one per database, so that an entry in the wrong database is detected."""
 
 SET_HASH_MASK = 2**64 - 1
 _SEAL = struct.Struct(">I")
@@ -103,12 +99,7 @@ def seal(key: bytes, value: bytes) -> bytes:
 
 
 def unseal(key: bytes, stored: bytes, place: Path) -> bytes:
-    """Return the value of a record that `seal` has encoded, after a check of its checksum. `place` is the path that the
-    error message contains if the record is damaged.
-
-    Raises:
-        CorruptionError
-    """
+    """Return the value of a record that `seal` has encoded. Raises CorruptionError, naming `place`, if it is damaged."""
     value = stored[: -_SEAL.size]
     if seal(key, value) != stored:
         raise CorruptionError(f"{place}: the record {key!r} is damaged")
@@ -116,9 +107,7 @@ def unseal(key: bytes, stored: bytes, place: Path) -> bytes:
 
 
 def user_key_of(stored: bytes) -> bytes:
-    """Return the user key of a stored KeyValue without parsing the value. The key can be read directly, because it is
-    always the first field of the stored message.
-    """
+    """Return the user key of a stored KeyValue, which is always its first field, without parsing the rest."""
     assert stored[0] == 0x0A, f"a stored value starts with {stored[0]:#x}, not with its key"
     length = stored[1]
     if length < 0x80:

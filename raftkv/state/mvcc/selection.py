@@ -12,9 +12,7 @@ from raftkv.state.mvcc.validate import FROM_KEY
 
 SLICE_KEYS: Final = 1000
 LONG_KEY_COST: Final = 8
-"""A key that is too long for LMDB takes about as long to read as this number of short keys. A slice therefore contains
-fewer long keys than short keys.
-"""
+"""Reading a long key takes about as long as this many short ones, so a slice contains fewer of them."""
 
 _pack_revision = REVISION.pack
 _unpack_version = VERSION.unpack
@@ -22,14 +20,10 @@ _WORD_BYTES: Final = 4
 _VERSION_WORDS: Final = VERSION.size // _WORD_BYTES
 _NO_COUNT: Final = bytes(_WORD_BYTES)
 _COUNT_WORD: Final = 7
-"""Position of the 32-bit word in an index entry (`VERSION`) that contains the lower half of the field `version`. The
-first word of an index entry has position 0. For a tombstone, the field `version` is 0.
-"""
+"""Index of the 32-bit word of a `VERSION` with the lower half of `version`, which is 0 for a tombstone."""
 
 _LEASE_WORDS: Final = (8, 9)
-"""Positions of the two 32-bit words in an index entry (`VERSION`) that contain the field `lease`. The first word of an
-index entry has position 0.
-"""
+"""Indexes of the two 32-bit words of a `VERSION` with the field `lease`."""
 
 Found = tuple[bytes, bytes]
 """A key, and the version of this key that a read sees, packed as `VERSION`."""
@@ -54,9 +48,7 @@ class Slice(NamedTuple):
 
     @property
     def found(self) -> list[Found]:
-        """Return the existing keys, each with its version. Creating this list takes as much time as reading the
-        keys.
-        """
+        """Return the existing keys with their versions. This takes as long as reading them."""
         return list(zip(self.keys, self.versions, strict=True))
 
     @property
@@ -73,10 +65,8 @@ Looked = Callable[[Slice], object] | None
 def select_slices(
     store: Store, key: bytes, range_end: bytes, revision: int, slice_keys: int, looked: Looked = None
 ) -> Iterator[Slice]:
-    """Yield the keys that exist in a range at a revision, in slices of at most `slice_keys` keys. Between two slices,
-    other code might change the store.
-
-    `looked` is called with each slice of keys that was read, so that the caller can limit the work.
+    """Yield the keys of a range at a revision, in slices of at most `slice_keys`, between which the store may change.
+    `looked` gets each slice, so that the caller can limit the work.
     """
     if not range_end:
         packed = store.version_at(key, revision)
@@ -101,9 +91,7 @@ def select_slices(
 def select_slice(
     store: Store, start: bytes, end: bytes | None, revision: int, keys: int, *, long_cost: int = LONG_KEY_COST
 ) -> tuple[Slice, bytes | None]:
-    """Return the next slice, which begins at `start` and has at most `keys` keys. The second result is the start of the
-    following slice, or None at the end of the range.
-    """
+    """Return a slice of at most `keys` keys from `start` on, and the start of the next; None at the end of the range."""
     store.begin()
     names, versions, count, next_start = _short_keys(store, start, end, keys)
     if store.long_keys is not None:
@@ -126,9 +114,7 @@ def select_slice(
 def _short_keys(
     store: Store, start: bytes, end: bytes | None, keys: int
 ) -> tuple[list[bytes], list[bytes], int, bytes | None]:
-    """Of the keys in the range, return those that are short enough for LMDB, each with its latest version. The function
-    also returns the number of keys that were read, and the start of the next slice.
-    """
+    """Return the short keys with their latest versions, the number of keys read, and the start of the next slice."""
     cursor = store.index_cursor
     first = start[:KEY_BYTES_MAX]
     is_found = cursor.set_range(first) if first else cursor.first()
@@ -156,9 +142,8 @@ def _short_keys(
 def _long_keys(
     store: Store, start: bytes, end: bytes | None, keys: int, next_start: bytes | None
 ) -> tuple[list[Found], bytes | None]:
-    """Return the keys that are too long for LMDB, each with its latest version, and the start of the next slice. If
-    there are more than `keys` long keys, the next slice starts after the last returned key; otherwise, the next slice
-    starts at `next_start`.
+    """Return the long keys with their latest versions, and the start of the next slice: `next_start`, or after the last
+    returned key if there are more than `keys`.
     """
     assert store.long_keys is not None, "the store has no long keys"
     latest: list[Found] = []
@@ -173,18 +158,14 @@ def _long_keys(
 
 
 def _has_tombstone(versions: list[bytes]) -> bool:
-    """Return whether any of these index entries might be a tombstone, which marks a deleted key. All index entries are
-    checked in one operation, which is much faster than unpacking each entry.
-    """
+    """Return whether any index entry might be a tombstone, in one operation, which is much faster than unpacking each."""
     return _NO_COUNT in memoryview(b"".join(versions)).cast("I")[_COUNT_WORD::_VERSION_WORDS].tobytes()
 
 
 def _seen_at(
     store: Store, keys: list[bytes], versions: list[bytes], revision: int, looked_at: int, is_current: bool
 ) -> Slice:
-    """Separate the keys that exist at `revision` from the keys that do not exist then. `versions`: the latest version
-    of each key.
-    """
+    """Separate the keys that exist at `revision` from the others. `versions` has the latest version of each."""
     piece = Slice([], [], [], looked_at, is_current)
     for key, latest in zip(keys, versions, strict=True):
         packed: bytes | None = latest

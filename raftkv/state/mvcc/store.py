@@ -47,8 +47,7 @@ from raftkv.state.mvcc.steps import T
 DELETIONS_AT_A_TIME = 1000
 """If many tombstones must be written, this number of them is written at a time, which takes about 3 ms."""
 DEFERRED_KEYS_MIN = 2_000
-"""If a deletion has at least this many keys, it takes effect at once, but its tombstones are written later, in slices.
-"""
+"""A deletion of at least this many keys takes effect at once, but its tombstones are written later, in slices."""
 
 _key_of = itemgetter(0)
 _pack_revision = REVISION.pack
@@ -93,17 +92,14 @@ class HistoryReader(Protocol):
 class Store:
     """Stores keys with their history, in a write transaction that stays open between commits.
 
-    Only one thread may use the store. Other threads may only read the counters, and use a transaction that `reader` has
-    returned.
+    Only one thread may use the store. Others may only read the counters, and use a transaction from `reader`.
 
-    In this class, a *write* means all changes of one command. A write consists of any number of puts and deletions, and
-    a call of `end_write`, which gives all these changes the same new revision. If a write has changed nothing, the
-    store's revision stays the same. A read that runs between two changes of a write sees the changes that were already
-    made.
+    A *write* is all changes of one command: any number of puts and deletions, and then `end_write`, which gives them
+    the same new revision. A write without changes gets no revision. A read within a write sees the changes so far.
 
     Invariants: `compact_revision` is never above `revision`. Records at or above the compact revision are never
-    removed. In the part of the history that compaction has processed (up to `removed_through`), each key has at most one
-    record below the compact revision, and this record is no tombstone.
+    removed. In the part of the history that compaction has processed (up to `removed_through`), each key has at most
+    one record below the compact revision, and this record is no tombstone.
     """
 
     def __init__(self, path: Path, *, map_bytes: int) -> None:
@@ -133,25 +129,19 @@ class Store:
         """Number of records that were written and removed since this node started."""
         self._changes = 0
         self._deferred = 0
-        """Number of deletions in the current write that are not counted in `records_written` yet, because their
-        tombstones are written later.
-        """
+        """Deletions of the current write that do not count in `records_written` yet, because they are deferred."""
         self._set_hash = 0
         self._pins: dict[object, int] = {}
-        """Revisions at which reads are in progress, so that compaction keeps the records that these reads need. Each
-        change of this dictionary is a single atomic operation, because an abandoned read might end on any thread.
+        """Revisions of reads in progress, whose records compaction keeps. Each change is a single atomic operation,
+        because an abandoned read might end on any thread.
         """
         self.history_reader: HistoryReader | None = None
         """Compaction keeps all changes that this reader has not read yet."""
         self.bulk_deletions = BulkDeletions()
         self.deferred_deletions = DeferredDeletions()
-        """Deletions that have already taken effect for all reads, but whose tombstones are not completely written to
-        the index.
-        """
+        """Deletions that reads already see, but whose tombstones are not all written yet."""
         self._is_interrupted = False
-        """Whether the current write is interrupted between two steps. During a break between two steps, reads see the
-        state before the current write.
-        """
+        """Whether the current write is between two steps. Reads then see the state before it."""
         self._txn: lmdb.Transaction[bytes] | None = None
         self._leases = Leases(self.deferred_deletions)
         self.blocks = KeyBlocks()
@@ -170,9 +160,7 @@ class Store:
 
     @property
     def txn(self) -> lmdb.Transaction[bytes]:
-        """The open write transaction. If no write transaction is open, this property begins one on the calling
-        thread.
-        """
+        """The write transaction, which is begun on the calling thread if none is open."""
         if self._txn is None:
             self.begin()
         assert self._txn is not None
@@ -208,9 +196,7 @@ class Store:
         return 0 < len(key) <= KEY_BYTES_MAX or (len(key) > KEY_BYTES_MAX and self._takes_long_keys)
 
     def _make_place_for_long_keys(self) -> None:
-        """When the first long key is put, create the databases for long keys. The databases for long keys are not
-        created earlier, because older versions of raftkv do not support such databases.
-        """
+        """Create the databases for long keys, only at the first such key, because older versions do not support them."""
         self.environment.create_long_keys(self.txn)
         self.long_keys = LongKeys(self.txn, self.environment)
         self._leases.begin(self.txn, self.environment, self.long_keys)
@@ -220,9 +206,9 @@ class Store:
         """Write all changes since the last commit to disk, and sync them.
 
         Raises:
-            lmdb.MapFullError: nothing was committed, and the transaction is lost. After this error, the caller must
-                call `abort` and `environment.grow`, and then apply the log entries since the last commit again.
-            DiskFullError, CorruptionError, StorageError: the commit failed, and the uncommitted changes are lost.
+            lmdb.MapFullError: the transaction is lost. The caller must call `abort` and `environment.grow`, and apply
+                the log entries since the last commit again.
+            DiskFullError, CorruptionError, StorageError: the uncommitted changes are lost.
         """
         assert self._changes == 0, f"commit within a write, after {self._changes} changes"
         self.write_deferred()
@@ -245,9 +231,7 @@ class Store:
         self.environment.clear_stale_readers()
 
     def abort(self) -> None:
-        """Undo all changes since the last commit. Counters are restored as well, and so is the setting whether long
-        keys are allowed.
-        """
+        """Undo all changes since the last commit, including the counters and `enable_long_keys`."""
         self._takes_long_keys = False
         if self._txn is not None:
             self._txn.abort()
@@ -267,18 +251,14 @@ class Store:
         return self.environment.view()
 
     def close(self) -> None:
-        """Close the store on the thread that has used it. Uncommitted changes are lost. Before it closes the database,
-        this method waits until all read transactions have ended.
-        """
+        """Wait for all read transactions, and close the store on its own thread. Uncommitted changes are lost."""
         if self._txn is not None:
             self._txn.abort()
             self._txn = None
         self.environment.close()
 
     def reopen(self) -> None:
-        """Open the store again after it was closed and its data file was replaced. The caller must check the new data
-        file before it calls `reopen`.
-        """
+        """Open the closed store after its data file was replaced. The caller must have checked the new file."""
         self.environment = Environment(self._path, map_bytes=self._map_bytes)
         self._are_long_keys_committed = True
         with self.environment.reader() as reader:
@@ -401,9 +381,7 @@ class Store:
         self.operation_counts.puts += len(puts)
 
     def delete_all(self, keys: Sequence[bytes], leased: Iterator[tuple[bytes, int]]) -> None:
-        """Delete existing keys, which are given in ascending order. `leased` contains those of the deleted keys that
-        are attached to a lease, together with the lease's ID.
-        """
+        """Delete existing keys, given in ascending order. `leased` yields those that have a lease, with its ID."""
         if len(keys) >= DEFERRED_KEYS_MIN:
             has_leases = next(leased, None) is not None
             self.deferred_deletions.add(self.revision + 1, self._changes, keys, has_leases=has_leases)
@@ -443,10 +421,8 @@ class Store:
         self._changes = sub + 1
 
     def _write_tombstones(self, main: int, subs: Iterable[int], keys: Sequence[bytes]) -> None:
-        """Write tombstones for several deleted keys. If the keys fit into LMDB, this method takes a third of the time
-        of calling `delete` for each key.
-
-        `subs` contains the number of each deletion within revision `main`, in the same order as the keys.
+        """Write the tombstones of keys, whose numbers within revision `main` are `subs`. For many short keys, this
+        takes a third of the time of calling `delete` for each.
         """
         if self._txn is None:
             self.begin()
@@ -489,9 +465,7 @@ class Store:
                 self._write_deferred_tombstones(*deleted)
 
     def write_deferred(self, count: int | None = None) -> int:
-        """Write tombstones of keys that were already deleted (`deferred_deletions`). At most `count` tombstones are
-        written, or all of them if `count` is None. Returns the number of written tombstones.
-        """
+        """Write up to `count` tombstones of `deferred_deletions`, or all of them, and return their number."""
         written = 0
         while self.deferred_deletions and (count is None or written < count):
             at_a_time = DELETIONS_AT_A_TIME if count is None else min(DELETIONS_AT_A_TIME, count - written)
@@ -526,9 +500,7 @@ class Store:
             self._leases.detach_all(lease, keys)
 
     def _move_to_lease(self, key: bytes, former: int, lease: int) -> None:
-        """Attach a key to another lease; 0 detaches it from its lease. The new version of a deleted key is a tombstone,
-        which never has a lease.
-        """
+        """Move a key from the lease `former` to `lease`; 0 means none. A deleted key has no lease."""
         if former:
             self._leases.detach(former, key)
         if lease:
@@ -543,9 +515,7 @@ class Store:
 
     @property
     def known_leases(self) -> Container[int]:
-        """IDs of some of the existing leases. The set of known leases can be read without an LMDB transaction, and
-        therefore also during a commit.
-        """
+        """IDs of some of the existing leases. They can be read without a transaction, and so during a commit."""
         return self._leases.known
 
     @property
@@ -554,9 +524,7 @@ class Store:
         return self.long_keys
 
     def place_of(self, key: bytes) -> tuple[VersionIndex, bytes]:
-        """Return the index that contains the versions of a key, and the key's name in this index: the key itself, or
-        its digest if the key is too long for LMDB.
-        """
+        """Return the index with the versions of a key, and its name there: the key itself, or a long key's digest."""
         if len(key) <= KEY_BYTES_MAX:
             return self._index, key
         return self._long.index, digest_of(key)
@@ -566,10 +534,9 @@ class Store:
         self._set_hash += self._long.leave(key)
 
     def forget(self, removed: list[tuple[bytes, bytes]]) -> None:
-        """After versions of keys were removed from the index, delete the values of these versions. `removed` contains
-        each removed version, and the key to which this version belongs.
+        """Delete the values of versions that were removed from the index, given as (key, version).
 
-        Only `compaction` may call this method, because only `compaction` knows that no read needs the deleted values.
+        Only `compaction` may call this, because only it knows that no read needs them.
         """
         remove_value, revisions = self.txn.delete, self.environment.revisions
         hashes = 0
@@ -582,9 +549,7 @@ class Store:
         self.records_removed += len(removed)
 
     def in_steps(self, writing: Generator[object, None, T]) -> Generator[None, None, T]:
-        """Run the generator `writing`, which writes to this store, one step at a time. Between two steps, other code
-        can read single keys, and these reads see the state before the current write.
-        """
+        """Run `writing` one step at a time. Between two steps, reads of single keys see the state before the write."""
         while True:
             try:
                 next(writing)
@@ -598,9 +563,7 @@ class Store:
                 self._is_interrupted = False
 
     def end_write(self) -> int:
-        """End the current write, and return the store's revision. If the write has changed anything, the revision is
-        one higher than before.
-        """
+        """End the current write, and return the store's revision: one higher if the write has changed anything."""
         if self._changes:
             self.revision += 1
             self.records_written += self._changes - self._deferred
@@ -623,18 +586,15 @@ class Store:
 
     @property
     def read_revision(self) -> int:
-        """The revision at which a read sees all changes that were made so far. While a write is changing the store,
-        `read_revision` is already the write's new revision. During a break between two steps of a write,
-        `read_revision` is still the revision before the write.
+        """The revision at which a read sees all changes so far. Within a write, this is its new revision, but between
+        two of its steps, the one before.
         """
         return self.revision + 1 if self._changes and not self._is_interrupted else self.revision
 
     # --- reads of one key ---------------------------------------------------------------------------------------------
 
     def latest(self, key: bytes) -> bytes | None:
-        """Return the index entry of a key's current version in its stored form (`schema.VERSION`), or None if the key
-        does not exist.
-        """
+        """Return the current version of a key, packed as `schema.VERSION`, or None if the key does not exist."""
         if self._is_interrupted:
             return self.version_at(key, self.revision)
         if self._txn is None:
@@ -649,9 +609,7 @@ class Store:
         return packed if _unpack_version(packed)[3] else None
 
     def version_at(self, key: bytes, revision: int) -> bytes | None:
-        """Return the packed version that a key had at `revision`; None if the key did not exist then. The revision must
-        not be compacted.
-        """
+        """Return the packed version of a key at `revision`, which must not be compacted; None if it did not exist."""
         if self._txn is None:
             self.begin()
         if not self._may_have(key):
@@ -694,9 +652,8 @@ class Store:
         return stored
 
     def values(self, versions: Sequence[bytes], bytes_max: int) -> list[bytes]:
-        """Return the stored values of several packed versions, but stop when their total size reaches `bytes_max`.
-
-        Reading several values in one call takes a third of the time of reading each value separately.
+        """Return the stored values of packed versions, until their total size reaches `bytes_max`. This takes a third
+        of the time of calling `value` for each.
 
         Raises:
             CorruptionError: a value is damaged.
@@ -739,9 +696,7 @@ class Store:
 
     @contextmanager
     def pinned(self, revision: int) -> Iterator[None]:
-        """While the `with` block runs, compaction keeps all records that a read at `revision` needs. The `with` block
-        can end on another thread than the one on which it began.
-        """
+        """Make compaction keep the records that a read at `revision` needs. The block can end on another thread."""
         pin = object()
         self._pins[pin] = revision
         try:

@@ -1,7 +1,5 @@
 """etcd's checks of a request that do not depend on the stored data, in the same order and with the same error texts.
-The server runs these checks before the checks that depend on the stored data.
-
-The module `commands` contains the remaining checks, which depend on the stored data.
+They run before those that do, which are in `commands`.
 
 Source: etcd 3.4 etcdserver/api/v3rpc/key.go.
 """
@@ -28,16 +26,13 @@ MAX_TXN_OPS = 128
 """etcd's default of --max-txn-ops."""
 
 TXN_NESTING_MAX = 32
-"""Maximum nesting of transactions. The nesting of txns is limited, because Protobuf only parses messages with at most
-100 levels of nesting. Each nested transaction adds two levels to the nesting of messages, and the log entry or response
-around it adds further levels. The limit also rejects a txn that can be parsed itself, but whose log entry or response
-would be nested too deeply.
+"""Protobuf parses at most 100 levels of nesting. Each nested txn adds two, and the log entry or response around it adds
+more, so the limit also rejects some txns that could be parsed by themselves.
 """
 NESTED_TOO_DEEPLY = "etcdserver: txn is nested too deeply"
 
 TXN_OPS_TOTAL = 8
-"""Maximum number of compares and operations in a txn and all its nested txns, as a multiple of --max-txn-ops. etcd has
-no such limit.
+"""Limit for the compares and operations of a txn with all nested ones, as a multiple of --max-txn-ops. etcd has none.
 """
 
 FROM_KEY = b"\0"
@@ -78,13 +73,11 @@ def check_delete_range(request: rpc_pb2.DeleteRangeRequest) -> None:
 def check_txn(request: rpc_pb2.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> None:
     """Check a txn with everything nested in it, as etcd does.
 
-    Each of the lists `compare`, `success` and `failure` may have at most `max_txn_ops` entries. A nested txn has a
-    lower limit: `max_txn_ops` minus the length of the longest list (`compare`, `success` or `failure`) in the outer
-    txn. A txn can contain many nested txns, so their total size is limited, too.
+    Each of the lists `compare`, `success` and `failure` may have `max_txn_ops` entries; in a nested txn, fewer by the
+    length of the outer txn's longest list. The total size of all nested txns is limited, too.
 
     Raises:
-        InvalidArgument: the txn is invalid, for example because a key is put twice, or put and deleted, on one path
-            through the txn.
+        InvalidArgument: for example, a key is put twice, or put and deleted, on one path through the txn.
     """
     success, failure = _TxnCheck(TXN_OPS_TOTAL * max_txn_ops).check(request, max_txn_ops)
     _changes(success)
@@ -124,17 +117,13 @@ class _Branch:
 
 
 class _TxnCheck:
-    """Checks each operation of a txn, including nested txns. `left` is the number of comparisons and operations that
-    the remaining part of the txn may contain.
-    """
+    """Checks the operations of a txn and its nested txns. `left` more comparisons and operations are allowed."""
 
     def __init__(self, left: int) -> None:
         self._left = left
 
     def check(self, txn: rpc_pb2.TxnRequest, max_txn_ops: int, nesting: int = 0) -> tuple[_Branch, _Branch]:
-        """Check a txn with all nested txns. Return the changes that the txn makes if its comparisons succeed, and the
-        changes that it makes if they fail.
-        """
+        """Check a txn with all nested ones. Return its changes if its comparisons succeed, and those if they fail."""
         counts = len(txn.compare), len(txn.success), len(txn.failure)
         self._left -= sum(counts)
         if nesting > TXN_NESTING_MAX:
@@ -192,15 +181,11 @@ class _Changes:
 
 
 def _changes(branch: _Branch) -> _Changes:
-    """Return the keys that a branch of a txn puts, and the ranges that it deletes, including those of nested txns. The
-    success branch and the failure branch of a txn may change the same key, because only one of them is executed.
+    """Return the keys that a branch puts, and the ranges that it deletes, including nested txns. A key must not be put
+    twice, or put and deleted, but both branches of a txn may change it, because only one is executed.
 
-    Like etcd, raftkv allows a txn that puts a key and also deletes a range without an upper bound (range end 0x00) that
-    contains this key. If a txn deletes a key and also puts it, the put must not keep the key's previous value or lease,
-    because the deletion removes them. etcd 3.4 crashes in this case.
-
-    Raises:
-        InvalidArgument: a key is put twice, or put and deleted.
+    Like etcd, raftkv allows a put of a key in a deleted range without an upper bound (range end 0x00). That put must
+    not keep the previous value or lease, which the deletion removes; etcd 3.4 crashes in this case.
     """
     found = _Changes(deletes=list(branch.deletes))
     for success, failure in branch.nested:

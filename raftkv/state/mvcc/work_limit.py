@@ -1,11 +1,11 @@
 """Limits the work that one log entry can cause, and the size of its responses, no matter how much data the store has.
 
-Every node applies every command on the thread that also answers reads. After a restart, the node might apply the
-command again. A command that takes minutes, or has a response that cannot be sent, would stop all nodes. The limits
-count keys and bytes, and do not measure time, because all nodes must make the same decision about a command. Deleted
-keys that are compacted do not count, because some members might have removed them from disk already.
+Every node applies every command on the thread that also answers reads, and perhaps again after a restart. A command
+that takes minutes, or whose response cannot be sent, would stop all nodes. The limits count keys and bytes, not time,
+because all nodes must make the same decision. Deleted keys that are compacted do not count, because some members might
+have removed them already.
 
-Limits for the size of each single request are in the module `validate`.
+The limits for the size of a single request are in `validate`.
 """
 
 from __future__ import annotations
@@ -33,14 +33,12 @@ KEYS_MAX = 2_000_000
 """Maximum number of keys that a log entry may process. Processing this many keys takes a few seconds."""
 BYTES_MAX = 64 * 1024 * 1024
 COMPARED_BYTES_MAX = 2 << 30
-"""Maximum total size of the values that are read for the comparisons of txns. Values that are only compared are not
-sent to a client, so this limit is higher than `BYTES_MAX`.
-"""
+"""Maximum total size of the values that comparisons read. They are not sent, so this is higher than `BYTES_MAX`."""
 
 ANSWER_KEYS_MIN = 1000
 ANSWER_BYTES_MIN = 64 * 1024
-"""Each response may contain this many keys and bytes, even if the responses to earlier commands of the same log entry
-have reached the limit, because other callers might have sent those commands.
+"""Each response may have this many keys and bytes, even if earlier commands of the log entry have reached the limit,
+because other callers might have sent those.
 """
 
 STEP_KEYS = 1000
@@ -49,9 +47,8 @@ STEP_BYTES = 1 << 20
 
 
 class Allowance:
-    """Counts how much work the commands of one log entry may still do: the number of keys to process, and the number of
-    bytes to read. After a log entry has reached its limit for keys or bytes, all further reads for this entry are
-    refused.
+    """Counts the keys and bytes that the commands of one log entry may still process. Once either is used up, all
+    further reads of the entry are refused.
     """
 
     def __init__(self, bytes_max: int | None = None, *, keys_max: int | None = None) -> None:
@@ -63,9 +60,7 @@ class Allowance:
 
     @property
     def left(self) -> tuple[int, int]:
-        """What the commands of this log entry may still do: the number of keys to process, and the number of bytes to
-        read.
-        """
+        """The number of keys and of bytes that are left."""
         return self._keys, self._bytes
 
     @property
@@ -92,33 +87,25 @@ class Allowance:
         return True
 
     def has_room(self, size: int) -> bool:
-        """Count the size of a response, in bytes, towards the limit of this log entry. Returns False if the response is
-        too large.
-        """
+        """Count `size` bytes of a response. Returns False if the response is too large."""
         self._bytes -= size
         return not self.is_spent
 
     def read_key(self, store: Store, request: rpc_pb2.RangeRequest) -> bytes:
-        """Return the serialized response to a request for a single key. If the response is too large, the result is
-        empty.
-        """
+        """Return the serialized response to a request for a single key; empty if it is too large."""
         self._keys -= 1
         answer = read_range(store, request)
         return answer if self.has_room(len(answer)) else b""
 
     def read_range(self, store: Store, request: rpc_pb2.RangeRequest) -> Iterator[bytes]:
-        """Yield the serialized response to a range request in pieces. The iterator stops as soon as the response is too
-        large.
-        """
+        """Yield the serialized response to a range request in pieces, and stop as soon as it is too large."""
         for piece in read_range_slices(store, request, pin=False, looked=self._count):
             if not self.has_room(len(piece)):
                 return
             yield piece
 
     def check_left(self) -> None:
-        """Raises ResourceExhausted if earlier commands of the same log entry have used up the entry's work limit. The
-        current command has changed nothing yet.
-        """
+        """Raise ResourceExhausted if earlier commands have used up the limit. Call it before any change."""
         if self.is_spent:
             raise _come_again()
 
@@ -133,9 +120,8 @@ class Allowance:
         self._keys -= 1
 
     def check_deletions(self, store: Store, ranges: Sequence[rpc_pb2.DeleteRangeRequest]) -> Iterator[None]:
-        """Check, in steps, that the deletions in a txn do not process too many keys in total. A txn with a single
-        deletion may delete any number of keys. If a txn has several deletions, the total number of keys in their ranges
-        is limited, because each deletion also reads the keys that earlier ones have deleted.
+        """Check, in steps, that the deletions of a txn do not process too many keys. A single deletion may delete any
+        number. For several, the total is limited, because each also reads the keys that earlier ones have deleted.
 
         Raises:
             InvalidArgument: the ranges of the deletions contain too many keys. The txn was not applied.
@@ -156,12 +142,11 @@ class Allowance:
     def match_in_steps(
         self, store: Store, compare: rpc_pb2.Compare, is_match: Callable[[bytes], bool], revision: int
     ) -> Generator[bytes, None, bool | None]:
-        """Return whether `is_match` returns True for the version of every key in the range of a comparison. Returns
-        None if the range contains no keys. The search stops at the first key that does not match, so the keys after it
-        do not count as work.
+        """Return whether `is_match` accepts the version of every key in the range of a comparison; None if there is no
+        key. The search stops at the first mismatch, so later keys do not count as work.
 
-        The keys are compared as they were at `revision`. Whenever this generator yields, other code can write to the
-        store, provided that compaction does not remove the records that a read at `revision` needs (`Store.pinned`).
+        The keys are compared at `revision`. Between two steps, other code can write to the store, provided that this
+        revision is pinned (`Store.pinned`).
 
         Raises:
             InvalidArgument: the txn exceeds the limit. The txn was not applied.
@@ -208,9 +193,7 @@ class Allowance:
 
 
 class FormerAllowance(Allowance):
-    """Limits the work of a log entry in clusters with a version below `EQUAL_WORK`, which use older rules. The older
-    rules also count compacted keys that are still on this node's disk, but do not count deletions.
-    """
+    """The rules of cluster versions below `EQUAL_WORK`: compacted keys that are still on disk count, deletions do not."""
 
     def check_left(self) -> None:
         pass
@@ -266,9 +249,7 @@ class Allowances:
 
     @staticmethod
     def of(version: int) -> Allowances:
-        """Return the work limits for a log entry. The limits depend on the cluster version at which the entry is
-        applied.
-        """
+        """Return the limits for a log entry that is applied at this cluster version."""
         if version < EQUAL_WORK:
             return Allowances(FormerAllowance(), FormerAllowance())
         return Allowances(Allowance(COMPARED_BYTES_MAX), Allowance())

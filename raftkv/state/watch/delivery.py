@@ -19,10 +19,8 @@ YIELD_AFTER = 20
 class Delivery:
     """Delivers the changes of one revision after the other to a group of watchers.
 
-    A revision can contain any number of changes, and each changed key can have any number of watchers. The delivery of
-    a revision therefore works in small steps, and other code runs between them. A watcher can leave the group while the
-    delivery of a revision is interrupted. A watcher may join the group only if it does not need the revision that is
-    being delivered.
+    A revision can have any number of changes, and a key any number of watchers, so the delivery works in small steps.
+    Between them, a watcher can leave the group. It may join only if it does not need the revision in delivery.
 
     Args:
         park: called with a watcher whose stream has a full outbox, and the revision at which the watcher must continue.
@@ -45,12 +43,11 @@ class Delivery:
         self._look_at = self._limits.events_gathered
 
     def gather(self, group: WatcherGroup, changes: Iterable[Change], *, has_previous: bool) -> Pieces:
-        """Collect the events of one revision for each watcher in the group whose keys have changed. All changes in one
-        call must have the same revision, but the next call can contain further changes of this revision.
+        """Collect the events for each watcher whose keys have changed. All changes must have the same revision, which
+        can continue in the next call.
 
-        If the collected events of a watcher do not fit into the response queue (outbox) of its stream, the delivery to
-        this watcher stops early. The memory for collected events is therefore limited to about twice the maximum size
-        of all response queues together.
+        If a watcher's events do not fit into its outbox, its delivery stops early. Collected events therefore take at
+        most about twice the memory of all outboxes together.
         """
         looked_at = 0
         for change in changes:

@@ -1,5 +1,4 @@
-"""All watches of a node. A watch that is up to date gets new changes immediately. A watch that has missed changes reads
-them from the history.
+"""All watches of a node. Those that are up to date get new changes at once, and the others read the history.
 
 The watch service asks the hub which part of the history to read next, passes the result to the hub, and calls `step`
 until the hub has no more work. The hub runs on one thread and never blocks it.
@@ -65,15 +64,11 @@ class Hub:
         self._live_delivery = self._new_delivery()
         self._live_work = Work()
         self._begun = 0
-        """Highest revision whose delivery to the live watchers has begun. A new watcher can join the live group only if
-        its start revision is higher than this revision.
-        """
+        """Highest revision whose delivery to the live watchers has begun. A new live watcher must start after it."""
         self._cohorts: dict[int, WatcherGroup] = {}
         """Groups of watchers that wait to read the history, by the revision at which they continue."""
         self._turns: deque[int | _Run] = deque()
-        """The groups of watchers that must read the history, in the order in which they will do so. An entry is either
-        a key of `_cohorts`, or the `_Run` of a group that must continue with its own reader.
-        """
+        """The groups that must read the history, in order: a key of `_cohorts`, or a `_Run` with its own reader."""
         self._run: _Run | None = None
         """The group of watchers that is reading the history now."""
         self._is_reading = False
@@ -81,9 +76,7 @@ class Hub:
         self._other_work = Work()
         self._progress_due: dict[Outbox, None] = {}
         self._compaction_due = 0
-        """If idle watchers must still be told about the last compaction, the compact revision; 0 if not. The hub first
-        delivers all changes before the compact revision, and then reports the compaction to idle watches.
-        """
+        """The compact revision, if idle watchers must still be told about it, after all earlier changes; else 0."""
         self._count_by_client: Counter[str] = Counter()
         self.watch_count = 0
 
@@ -141,9 +134,7 @@ class Hub:
             outbox.put(responses.canceled(self._header(self.frontier), watch_id))
 
     def end(self, watcher: Watcher, reason: str) -> None:
-        """End a watch, because its client has lost the permission to read the watched keys. No further events are sent
-        to the watch. The client soon gets a response with the reason why the watch ended.
-        """
+        """End a watch whose client has lost the permission to read its keys. It gets the reason, and no more events."""
         watcher.puts = watcher.deletes = False
         self._other_work.add(self._end(watcher, reason))
 
@@ -155,13 +146,12 @@ class Hub:
         yield MOVE
 
     def request_progress(self, outbox: Outbox, revision: int) -> None:
-        """Send a progress response when all watches of the stream have received everything up to `revision`, which is
-        the store's current revision.
+        """Send a progress response when all watches of the stream have received everything up to `revision`, the
+        store's current one.
 
-        If the stream has a watch that begins after `revision`, the client gets its progress response only when that
-        watch has begun. Clients assume that a progress response applies to all watches of the stream. After a
-        reconnect, a client continues each watch after the revision of the last progress response. If this revision were
-        before the start of a watch, the client would get events that it has not requested.
+        If a watch begins after `revision`, the response waits until it has begun. Clients apply a progress response to
+        all watches of the stream, and continue each after its revision when they reconnect. A revision before the start
+        of a watch would give them events that they have not requested.
         """
         if not outbox.watchers:
             outbox.put(responses.progress(self._header(revision), responses.PROGRESS_ID))
@@ -171,16 +161,12 @@ class Hub:
         self._tell_progress()
 
     def notify_progress(self) -> None:
-        """Send a progress response to every live watch that has requested progress responses, and has received nothing
-        since the last call.
-        """
+        """Send a progress response to each live watch that wants them, and has received nothing since the last call."""
         self._live_work.add(self._notify(are_quiet=True))
 
     def _notify(self, *, are_quiet: bool) -> Pieces:
-        """Send a progress response to those live watches that have requested progress responses. The response must be
-        sent between the delivery of two revisions.
-
-        If `are_quiet` is set, only watches that have received nothing since the last call get a progress response.
+        """Send a progress response to the live watches that want them; with `are_quiet`, only to those that have
+        received nothing since the last call. This must happen between the deliveries of two revisions.
         """
         for watcher in [watcher for watcher in self._live if watcher.progress]:
             is_there = watcher.group is self._live and watcher.next_revision <= self.frontier + 1
@@ -193,9 +179,8 @@ class Hub:
     def compacted(self, revision: int) -> None:
         """Record that a compaction has removed the history before `revision`.
 
-        After this call, each idle watch that has requested progress responses gets one. Without a progress response, an
-        idle client might only know a revision that is now compacted, and could not continue its watch at another
-        server.
+        Each idle watch that wants progress responses gets one. Otherwise, its client might only know a compacted
+        revision, and could not continue at another server.
         """
         self._compaction_due = revision
         self._tell_compaction()
@@ -240,9 +225,7 @@ class Hub:
 
     @property
     def wants_live(self) -> bool:
-        """Whether all new changes that were read have been delivered, so that the caller can read the next slice of
-        changes.
-        """
+        """Whether all new changes that were read are delivered, so that the caller can read the next slice."""
         return not self._live_work
 
     def live(self, found: ChangeSlice) -> None:
@@ -264,9 +247,8 @@ class Hub:
         self.frontier = found.through
 
     def _part(self, passed: PassedRevision) -> Pieces:
-        """Handle a revision with very many deletions. Live watchers whose keys might have been deleted move to a
-        separate group, which reads the deletions from the history. Live watchers without affected keys skip this
-        revision, and continue with the next one.
+        """Handle a revision with very many deletions. Live watchers whose keys might be affected move to a separate
+        group, which reads it from the history. The others skip it.
         """
         group = WatcherGroup()
         for number, watcher in enumerate(list(self._live)):
@@ -280,8 +262,8 @@ class Hub:
         self._turns.append(_Run(passed.revision, group, passed.reader, self._new_delivery()))
 
     def _lose_live(self, present: int) -> Pieces:
-        """After a snapshot was installed, new changes might be missing, so all live watchers must continue from the
-        stored history. If changes are missing in the history, the watcher detects this when it reads the history.
+        """Let all live watchers continue from the history, because changes might be missing after a snapshot was
+        installed. If the history lacks them, too, the watchers detect that when they read it.
         """
         first_missed = self.frontier + 1
         lost, self._live = self._live, WatcherGroup(is_live=True)
@@ -297,10 +279,8 @@ class Hub:
     # History ----------------------------------------------------------------------------------------------------------
 
     def next_read(self) -> tuple[ChangeReader, bool] | None:
-        """Return the reader for the next slice of the history, and whether the slice must include the previous values
-        of the changed keys. After reading this slice, the caller must pass the result to `caught_up`.
-
-        Returns None if no watcher has missed any changes, or if the last slice that was read is still being delivered.
+        """Return the reader for the next slice of the history, and whether previous values are needed. The caller must
+        pass the slice to `caught_up`. Returns None if no watcher is behind, or the last slice is still in delivery.
         """
         if self._is_reading or self._run_work:
             return None
@@ -311,9 +291,7 @@ class Hub:
         return run.reader, run.group.previous_count > 0
 
     def _next_run(self) -> _Run | None:
-        """Return the next group of watchers that can read the history of changes. If all watches of a group have ended,
-        the group is skipped.
-        """
+        """Return the next group that can read the history, skipping those whose watches have all ended."""
         while self._turns:
             turn = self._turns.popleft()
             if isinstance(turn, _Run):
@@ -349,9 +327,8 @@ class Hub:
         yield from self._wait_for_turn(run)
 
     def _pick_up(self, run: _Run, ahead: list[int], revision: int) -> Pieces:
-        """While a group of watchers reads the history, it reaches revisions at which other groups (cohorts) wait. Add
-        the watchers of each waiting group to the group that is reading the history. `ahead` contains the later
-        revisions at which other groups of watchers wait. The highest revision comes first.
+        """Add the cohorts that wait at revisions which a reading group has reached to that group. `ahead` contains the
+        later revisions at which cohorts wait, with the highest first.
         """
         while ahead and ahead[-1] <= revision:
             group = self._cohorts.pop(ahead.pop(), None)
@@ -372,8 +349,8 @@ class Hub:
             self._turns.append(run.revision)
 
     def _cancel_compacted(self, run: _Run, found: ChangeSlice) -> Pieces:
-        """End the watches of a group if history that they need next was removed, completely or in part. If a client has
-        asked to start exactly at the compact revision, its watch is not ended.
+        """End the watches of a group whose next history was removed, even in part, except for those that have asked to
+        start exactly at the compact revision.
         """
         for watcher in list(run.group):
             is_told = watcher.tolerated_revision == run.revision == found.compact_revision and not run.reader.is_live
@@ -397,9 +374,7 @@ class Hub:
     # Positions of watches ---------------------------------------------------------------------------------------------
 
     def _place(self, watcher: Watcher) -> None:
-        """Put a watcher into the live group if it has missed no change, and otherwise into a cohort, which reads the
-        missed changes from the history.
-        """
+        """Put a watcher into the live group if it has missed no change, and otherwise into a cohort."""
         if watcher.next_revision > self._begun:
             self._go_live(watcher)
         else:
@@ -417,9 +392,7 @@ class Hub:
         watcher.outbox.behind_count -= 1
 
     def _leave(self, watcher: Watcher, revision: int) -> None:
-        """Remove a watcher from its group. The watcher will later continue at `revision`. Until the watcher has caught
-        up, it counts as behind.
-        """
+        """Remove a watcher from its group, to continue at `revision` later. It counts as behind until it catches up."""
         assert watcher.group is not None, f"watch {watcher.watch_id} is in no group"
         if watcher.group.is_live:
             watcher.outbox.behind_count += 1
@@ -435,9 +408,7 @@ class Hub:
         watcher.outbox.parked[watcher] = None
 
     def _read_again(self, watcher: Watcher, revision: int) -> None:
-        """Move a watcher to another group, so that it reads `revision` from the history again. The watcher needs
-        previous values, but joined its group after the group had already read this revision without previous values.
-        """
+        """Let a watcher read `revision` again. It needs previous values, but its group had read it without them."""
         self._leave(watcher, revision)
         self._place_behind(watcher)
 
@@ -477,8 +448,8 @@ class Hub:
         return outbox.next_id - 1
 
     def _tell_progress(self) -> bool:
-        """If a stream has requested a progress response, and all its watches have reached the requested revision, send
-        the response. Returns False if some streams must wait until the next step for their progress response.
+        """Send the requested progress responses of streams whose watches have all reached the revision. Returns False
+        if some must wait for the next step.
         """
         told = 0
         for outbox in list(self._progress_due):

@@ -15,10 +15,8 @@ T = TypeVar("T", bound=Hashable)
 
 
 class _Node(Generic[T]):
-    """A node of the tree: a key range [start, end), the values of this range, and two subtrees.
-
-    The priority of a node is random. Because the priorities are random, no client can choose key ranges that unbalance
-    the tree and slow down searches.
+    """A key range [start, end), its values, and two subtrees. The priority is random, so that no client can choose
+    ranges that unbalance the tree.
     """
 
     __slots__ = ("end", "left", "priority", "reach", "right", "start", "values")
@@ -59,9 +57,7 @@ class IntervalIndex(Generic[T]):
         node.values[value] = None
 
     def remove(self, start: bytes, end: bytes, value: T) -> None:
-        """Delete a value that was stored for a range of keys. If this was the last value of the range, remove the range
-        from the tree, too.
-        """
+        """Delete a value of a range, and the range itself if this was its last value."""
         node = self._nodes[start, end]
         del node.values[value]
         if not node.values:

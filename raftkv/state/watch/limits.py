@@ -9,10 +9,9 @@ from dataclasses import dataclass
 class WatchLimits:
     """Limits for the memory and the time that the watches of a node use. Sizes are in bytes.
 
-    Each call of `Hub.step` delivers at most `deliveries_per_step` revisions to watchers. A revision that goes to
-    several watchers is counted once for each of them. Delivering one revision to one watcher takes some microseconds.
-    After collecting `events_gathered` events of one revision, the hub checks whether the events still fit into the
-    response queues (outboxes) of the streams.
+    Each call of `Hub.step` delivers at most `deliveries_per_step` revisions, counted once per watcher, each in some
+    microseconds. After collecting `events_gathered` events of one revision, the hub checks whether they still fit into
+    the outboxes.
     """
 
     watches_per_connection: int = 20_000

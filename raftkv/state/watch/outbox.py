@@ -1,10 +1,8 @@
-"""A queue of limited size for the responses that wait to be sent on one watch stream, and a size limit for all streams
-of a node.
+"""The bounded queue (outbox) of responses for one watch stream, and a size limit for all streams of a node.
 
-If the queue (outbox) of a stream is full, it accepts no more events. A watch whose events were rejected is parked: it
-gets no more events until the queue has room again, and then reads the missed events from the history. A response to a
-client's request is added to the queue even if the queue is full. While the queue is full, the server reads no further
-requests from the client (`is_full`).
+A full outbox accepts no more events. A watch whose events were rejected is parked until there is room again, and then
+reads the missed events from the history. A response to a request is always accepted, but the server reads no further
+requests while the outbox is full (`is_full`).
 """
 
 from __future__ import annotations
@@ -23,20 +21,15 @@ MERGED_BYTES_MAX = 64 * 1024
 
 @dataclass(slots=True)
 class Budget:
-    """Total size of the responses that wait to be sent, for all streams together.
-
-    If the waiting responses of all streams together exceed `bytes_max`, the queue of each stream can contain only one
-    response.
-    """
+    """Total size of the waiting responses of all streams. Above `bytes_max`, each outbox holds only one response."""
 
     bytes_max: int
     bytes: int = 0
 
 
 class _Events:
-    """A response with events that waits to be sent. `barrier` tells how many responses without events were queued
-    before this response. Later events can be added to this waiting response, unless a response without events was
-    queued after it.
+    """A waiting response with events. Later events can be added to it, unless a response without events was queued
+    after it. `barrier` is the number of those that were queued before it.
     """
 
     __slots__ = ("barrier", "events", "revision", "size", "watcher")
@@ -72,9 +65,7 @@ class Outbox:
         fragment_bytes: int,
         on_news: Callable[[Outbox], None],
     ) -> None:
-        """Args:
-        on_news: called when a response is added to an empty outbox.
-        """
+        """`on_news` is called when a response is added to an empty outbox."""
         self.client = client
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
@@ -146,9 +137,7 @@ class Outbox:
         self._append(response)
 
     def offer(self, watcher: Watcher, events: Sequence[bytes], revision: int) -> bool:
-        """Add the events of one revision to the queue, for one watcher of this stream. Returns False if the outbox is
-        full; in this case, nothing was queued.
-        """
+        """Queue the events of one revision for a watcher. If the outbox is full, queue nothing and return False."""
         if self.is_closed:
             return True
         size = sum(map(len, events))
@@ -166,9 +155,7 @@ class Outbox:
         return True
 
     def take(self) -> bytes | list[bytes] | None:
-        """Remove the next response from the queue and return it; None if the queue is empty. A large response is a list
-        of parts.
-        """
+        """Remove and return the next response; None if there is none. A large response is a list of parts."""
         if self._parts:
             return self._parts.popleft()
         if not self._queue:
@@ -206,11 +193,7 @@ class Outbox:
 
 
 def surely_refused(wanted: Mapping[Watcher, Sequence[bytes]]) -> list[Watcher]:
-    """Return the watchers whose events will certainly be rejected, because the response queue (outbox) of their stream
-    is full.
-
-    The events of several watchers of one stream are added up, because these watchers share an outbox.
-    """
+    """Return the watchers whose events certainly do not fit into their outbox, which those of one stream share."""
     refused: list[Watcher] = []
     before: dict[Outbox, int] = {}
     for watcher, events in wanted.items():

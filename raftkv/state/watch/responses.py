@@ -1,6 +1,4 @@
-"""Encodes the events and responses of watches. An event is encoded only once for all its watchers. A response is a
-header followed by encoded events.
-"""
+"""Encodes events, once for all their watchers, and responses, which are a header followed by encoded events."""
 
 from __future__ import annotations
 
@@ -15,17 +13,14 @@ Header = Callable[[int], rpc_pb2.ResponseHeader]
 """Function that returns a response header with a given revision."""
 
 PROGRESS_ID = -1
-"""Watch ID in the response to a progress request. This ID means that the response applies to all watches of the stream.
-"""
+"""Watch ID of the response to a progress request, which applies to all watches of the stream."""
 REFUSED_ID = -1
 
 _TYPE_DELETE = b"\x08\x01"  # Event.type
 
 
 def event_of(change: Change, *, previous: bool) -> bytes:
-    """Return one encoded `WatchResponse.events` field. If `previous` is set, the field includes the previous value, if
-    there was one.
-    """
+    """Return one encoded `WatchResponse.events` field, with the previous value, if any, if `previous` is set."""
     parts = [b"" if change.is_put else _TYPE_DELETE, tags.EVENT_KV, varint(len(change.stored)), change.stored]
     if previous and change.previous is not None:
         parts += (tags.EVENT_PREVIOUS, varint(len(change.previous)), change.previous)
@@ -50,9 +45,7 @@ def canceled(header: rpc_pb2.ResponseHeader, watch_id: int, reason: str = "") ->
 
 
 def compacted(header: rpc_pb2.ResponseHeader, watch_id: int, compact_revision: int) -> bytes:
-    """Return the response that ends a watch because history that it needs was compacted. As in etcd, the response
-    header contains the revision 0.
-    """
+    """Return the response that ends a watch whose history was compacted. As in etcd, its header has revision 0."""
     return rpc_pb2.WatchResponse(
         header=header, watch_id=watch_id, canceled=True, compact_revision=compact_revision
     ).SerializeToString()
@@ -65,9 +58,8 @@ def progress(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:
 def with_events(
     header: rpc_pb2.ResponseHeader, watch_id: int, events: Sequence[bytes], *, fragment_bytes: int = 0
 ) -> Iterator[bytes | list[bytes]]:
-    """Return the serialized response that sends these events to a watch. If the response would exceed `fragment_bytes`,
-    return several responses, all but the last marked as fragments. If a response is large, it is returned as a list of
-    parts instead of a single string of bytes.
+    """Yield the serialized response with these events; a large one as a list of parts. Above `fragment_bytes`, yield
+    several responses, all but the last marked as fragments.
     """
     head = rpc_pb2.WatchResponse(header=header, watch_id=watch_id).SerializeToString()
     if not fragment_bytes or len(events) < 2 or len(head) + sum(map(len, events)) < fragment_bytes:

@@ -16,8 +16,8 @@ NO_END = b"\0"
 """Value of `range_end` in a request for a range without an upper bound."""
 
 BYTES_COUNTED = 1024
-"""A watch with long keys counts as several watches towards the limit on the number of watches: one more for every
-`BYTES_COUNTED` bytes of its keys. Without this rule, a few watches of very long keys could use much memory.
+"""For every this many bytes of its keys, a watch counts as one more towards the limit on watches. Otherwise, a few
+watches of very long keys could use much memory.
 """
 
 
@@ -106,9 +106,7 @@ class Watcher:
         return self.puts or self.deletes
 
     def overlaps(self, spans: Sequence[tuple[bytes, bytes]]) -> bool:
-        """Return whether any range in `spans` might contain a key that this watcher watches. Each range in `spans` is
-        given as a pair of keys: the first and the last key of the range.
-        """
+        """Return whether any of `spans`, each a first and a last key, might contain a watched key."""
         key, end = self.key, self.end
         return any(key <= last and (first <= key if end is None else first < end) for first, last in spans)
 
