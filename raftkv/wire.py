@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError
 
 from raftkv.errors import Code, Outcome, PeerError, RequestError, request_error
 from raftkv.pb import peer_pb2, store_pb2
+from raftkv.pb.tags import tag_of
 from raftkv.pb.varint import rare_varint, varint
 from raftkv.raft import messages as m
 from raftkv.raft.types import Entry, EntryKind, Membership, NodeId, Proposal, SnapshotMeta
@@ -56,19 +57,12 @@ def encode_entry_parts(entry: Entry) -> tuple[bytes, bytes]:
     return head, entry.data
 
 
-def _tag(message: Any, name: str) -> bytes:
-    """Return the bytes that precede a field of a protobuf message."""
-    field = message.DESCRIPTOR.fields_by_name[name]
-    has_length = field.type in (field.TYPE_BYTES, field.TYPE_MESSAGE)
-    return varint(field.number << 3 | (2 if has_length else 0))
-
-
 def _layout(message: Any, *names: str) -> bytes:
     """Return a template for the operator `%`, which takes one varint for each of these fields: its number or its length.
 
     Filling in a template is faster than creating and serializing a protobuf message.
     """
-    return b"".join(_tag(message, name).replace(b"%", b"%%") + b"%b" for name in names)
+    return b"".join(tag_of(message, name).replace(b"%", b"%%") + b"%b" for name in names)
 
 
 _ENTRY_LAYOUT: Final = _layout(peer_pb2.Entry, "index", "term", "kind", "data")
@@ -193,7 +187,7 @@ class FrameEncoder:
         return b"".join((_MESSAGE_TAG, varint(len(address) + len(self._encoded)), address, self._encoded))
 
 
-_MESSAGE_TAG: Final = _tag(peer_pb2.Frame, "messages")
+_MESSAGE_TAG: Final = tag_of(peer_pb2.Frame, "messages")
 
 
 @lru_cache(maxsize=64)
@@ -378,7 +372,7 @@ class _MessageKind:
         self.fields = fields = fields_and_part if part is None else fields_and_part[:-1]
         self.layout = _layout(peer_pb2.Message, "term", name)
         self.body_layout = _layout(body, *fields)
-        self.part_tag = b"" if part is None else _tag(body, part.name)
+        self.part_tag = b"" if part is None else tag_of(body, part.name)
         self.part = part
         self.check = check
         self.may_have_term_0 = cls in _TERM_0_ALLOWED

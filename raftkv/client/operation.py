@@ -11,17 +11,10 @@ from functools import lru_cache
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from raftkv.errors import Outcome
-from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb import paths, rpc_pb2, store_pb2, tags
 from raftkv.pb.varint import rare_varint, varint
 
 T = TypeVar("T")
-
-_COMMANDS_TAG: Final = 15 << 3 | 2  # BatchRequest.commands, length-delimited.
-_SESSION_TAG: Final = bytes((13 << 3,))  # The field `Command.session`, encoded as a varint.
-_SEQUENCE_TAG: Final = bytes((14 << 3,))  # Command.sequence
-_SETTLED_BELOW_TAG: Final = bytes(
-    (16 << 3 & 127 | 128, 16 >> 4)
-)  # Command.settled_below. The tag needs two bytes, because 16 << 3 does not fit into seven bits.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -258,9 +251,9 @@ def batch_request(operations: Iterable[Operation[Any]]) -> bytes:
         request, session = operation.request, operation.session
         numbering = b""
         if session is not None:
-            numbering = session.tag + _SEQUENCE_TAG + rare_varint(operation.sequence)
+            numbering = session.tag + tags.COMMAND_SEQUENCE + rare_varint(operation.sequence)
             if session is not last:
-                numbering += _SETTLED_BELOW_TAG + rare_varint(session.settled_below)
+                numbering += tags.COMMAND_SETTLED_BELOW + rare_varint(session.settled_below)
                 last = session
         parts += (_command_head(operation.kind.tag, len(request), len(numbering)), request, numbering)
     return b"".join(parts)
@@ -270,9 +263,9 @@ def batch_request(operations: Iterable[Operation[Any]]) -> bytes:
 def _command_head(tag: int, request_bytes: int, numbering_bytes: int) -> bytes:
     """Return the tags and lengths that precede the request of a command in a batch."""
     head = bytes((tag,)) + varint(request_bytes)
-    return bytes((_COMMANDS_TAG,)) + varint(len(head) + request_bytes + numbering_bytes) + head
+    return tags.field(tags.BATCH_COMMANDS, head, request_bytes + numbering_bytes)
 
 
 def session_field(session_id: int) -> bytes:
     """Return the encoded field `session`."""
-    return _SESSION_TAG + varint(session_id)
+    return tags.COMMAND_SESSION + varint(session_id)

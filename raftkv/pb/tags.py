@@ -59,6 +59,9 @@ EVENT_PREVIOUS: Final = tag_of(mvcc_pb2.Event, "prev_kv")
 
 BATCH_COMMANDS: Final = tag_of(store_pb2.BatchRequest, "commands")
 COMMAND_PUT: Final = tag_of(store_pb2.Command, "put")
+COMMAND_SESSION: Final = tag_of(store_pb2.Command, "session")
+COMMAND_SEQUENCE: Final = tag_of(store_pb2.Command, "sequence")
+COMMAND_SETTLED_BELOW: Final = tag_of(store_pb2.Command, "settled_below")
 BATCH_ANSWERS: Final = tag_of(store_pb2.BatchResponse, "answers")
 ANSWER: Final = {name: tag_of(store_pb2.Answer, name) for name in ("put", "delete_range", "txn", "range")}
 NUMBERED_RESPONSE: Final = tag_of(store_pb2.NumberedResponse, "response")
