@@ -57,7 +57,7 @@ async def test_after_a_complete_upgrade_an_old_node_is_refused_if_the_cluster_ve
     wait_for_cluster_version(cluster.endpoints.values(), CLUSTER_VERSION)
     assert identities(cluster) == ids
     if released.cluster_version < CLUSTER_VERSION:
-        with pytest.raises(LabError, match=r"(?s)n3 exited with status.* this raftkv knows \d"):
+        with pytest.raises(LabError, match=r"(?s)n3 exited with status.* this raftkv (knows|supports only) \d"):
             restart_with(cluster, released, "n3")
         restart_with(cluster, today, "n3")
     else:
@@ -78,6 +78,6 @@ def test_users_cannot_be_added_before_all_members_support_them(
         """The two new nodes might not be connected to each other yet."""
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         assert done.returncode != 0
-        return done.stderr.rstrip().endswith("these do not, or are not there: n3")
+        return done.stderr.rstrip().endswith("too old or unreachable: n3")
 
     wait_for("refusal that names n3", is_refused_because_of_n3)

@@ -42,9 +42,7 @@ from raftkv.state.machine import StateMachine
 from raftkv.version import USERS
 
 NO_PASSWORD_USER: Final = "auth: authentication failed, password was given for no password user"  # noqa: S105 - a text
-MEMBERS_TOO_OLD: Final = (
-    "raftkv: every member has to know users and roles first; these do not, or are not there: {older}"
-)
+MEMBERS_TOO_OLD: Final = "raftkv: all members must support users and roles; too old or unreachable: {older}"
 VERSION_WAIT_S: Final = 3.0
 """Time in seconds within which a new cluster agrees on its version."""
 VERSION_LOOK_S: Final = 0.05

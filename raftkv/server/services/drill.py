@@ -47,7 +47,7 @@ class DrillService:
         """
         fault, duration_s = request.fault, request.duration_ms / 1000
         if fault not in Fault.values():
-            raise InvalidArgument(f"drill: this node knows no fault {int(fault)}")
+            raise InvalidArgument(f"drill: unknown fault {int(fault)}")
         if fault == Fault.NONE:
             return BreakResponse()
         if not 0 < duration_s <= DURATION_MAX_S:
@@ -58,7 +58,7 @@ class DrillService:
             raise FailedPrecondition(f"drill: the data can only be lost in a cluster of {VOTERS_MIN} voters or more")
         if (there := self._faults.fault) != Fault.NONE:
             raise FailedPrecondition(
-                f"drill: {Fault.Name(there)} is on for another {self._faults.remaining_s:.1f} s; heal it first"
+                f"drill: {Fault.Name(there)} is active for another {self._faults.remaining_s:.1f} s; heal it first"
             )
         log.warning("drill: %s, for at most %g s", Fault.Name(fault), duration_s)
         self._node.flight.note("drill", fault=Fault.Name(fault), state="begun")

@@ -19,7 +19,7 @@ TOO_OLD: Final = (
     "raftkv: a member runs an older release, without cluster settings; "
     "allowed when all members are upgraded and have been connected"
 )
-UNDECIDED: Final = "raftkv: cluster settings are available in a moment, when the new members know each other"
+UNDECIDED: Final = "raftkv: cluster settings are not available until the cluster version is decided; retry shortly"
 
 
 class SettingsService:

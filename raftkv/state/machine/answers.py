@@ -94,7 +94,7 @@ def apply_command(
                 lease_commands.advance(store, command.clock_advance, entry_term=entry_term)
                 return None  # The leader itself creates this command, so no client waits for a response.
             case unknown:
-                raise CorruptionError(f"a logged command is of kind {unknown}, which this raftkv does not know")
+                raise CorruptionError(f"unsupported kind of command in the log: {unknown}")
     except RequestError as error:
         # With its traceback, the error would keep all local variables of the stack frames in memory.
         return error.with_traceback(None)

@@ -64,7 +64,7 @@ class Application:
             case EntryKind.NOOP:
                 pass
             case _:
-                raise CorruptionError(f"entry {entry} is of kind {entry.kind}, which this raftkv does not know")
+                raise CorruptionError(f"entry {entry} is of the unsupported kind {entry.kind}")
         records.applied = SnapshotMeta(entry.index, entry.term, membership)
         return batch
 
@@ -72,7 +72,7 @@ class Application:
         try:
             batch = _parse_batch(entry.data)
         except DecodeError as error:
-            raise CorruptionError(f"entry {entry} holds no batch of commands: {error}") from error
+            raise CorruptionError(f"cannot parse the commands of entry {entry}: {error}") from error
         origin, incarnation, sequence = batch.origin, batch.incarnation, batch.sequence
         if origin and not self.records.origins.admit(origin, incarnation, sequence, batch.settled_below):
             return None
@@ -276,7 +276,7 @@ class Application:
 
     def _apply_membership(self, entry: Entry) -> Membership:
         if entry.membership is None:
-            raise CorruptionError(f"entry {entry} changes the membership and holds none")
+            raise CorruptionError(f"membership entry {entry} contains no membership")
         self.members_version += 1
         table = self.records.table
         if entry.data:  # A membership entry without data changes which members vote, but not the member table.

@@ -96,7 +96,7 @@ def read_export(path: Path, *, skip_hash_check: bool = False) -> Export:
                 f"{path} is a file of etcd's, which raftkv does not read: copy the running etcd with raftkv migrate etcd://HOST:PORT"
             )
         if head[_LMDB_MAGIC_AT:] != _LMDB_MAGIC:
-            raise CorruptionError(f"{path} is no snapshot of raftkv")
+            raise CorruptionError(f"{path} is not a raftkv snapshot")
         has_digest = size % _BLOCK_BYTES == DIGEST_BYTES
         if not skip_hash_check:
             if not has_digest:
@@ -126,4 +126,4 @@ def _check_digest(file: BinaryIO, path: Path, size: int) -> None:
             break
     found = digest.digest()
     if file.read(DIGEST_BYTES) != found:
-        raise CorruptionError(f"{path} is damaged: its digest is another")
+        raise CorruptionError(f"{path} is damaged: its digest does not match")

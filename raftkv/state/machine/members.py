@@ -130,7 +130,7 @@ def after_change(table: MemberTable, data: bytes) -> MemberTable:
     try:
         change = store_pb2.MemberChange.FromString(data)
     except DecodeError as error:
-        raise ValueError(f"not a change of the members: {error}") from error
+        raise ValueError(f"not a membership change: {error}") from error
     match change.WhichOneof("change"):
         case "add":
             return table.with_member(change.add)
@@ -144,7 +144,7 @@ def after_change(table: MemberTable, data: bytes) -> MemberTable:
         case "tie_breaker":
             return replace(table, tie_breaker=change.tie_breaker)
         case unknown:
-            raise ValueError(f"a change of the members of kind {unknown}, which this raftkv does not know")
+            raise ValueError(f"unsupported kind of membership change: {unknown}")
 
 
 def with_roles(table: MemberTable, membership: Membership) -> MemberTable:

@@ -115,7 +115,7 @@ def load(store: Store) -> Records | None:
     format_ = _number(found)
     if format_ not in (FORMAT, VERSIONED_FORMAT):
         raise DataDirError(
-            f"{store.environment.path}: format {format_}, this raftkv knows {FORMAT} and {VERSIONED_FORMAT}"
+            f"{store.environment.path}: unsupported format {format_} (supported: {FORMAT} and {VERSIONED_FORMAT})"
         )
     version = version_in(None if format_ == FORMAT else _need(store, VERSION_KEY))
     check_version(version, place=store.environment.path)
@@ -170,7 +170,8 @@ def check_version(version: int, *, place: Path) -> None:
     """Raises DataDirError if this program does not support the cluster version."""
     if version > CLUSTER_VERSION:
         raise DataDirError(
-            f"{place}: the cluster is at version {version}, and this raftkv knows {CLUSTER_VERSION}: install a newer one"
+            f"{place}: the cluster is at version {version}, but this raftkv supports only {CLUSTER_VERSION}: "
+            "install a newer one"
         )
 
 

@@ -60,7 +60,7 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool) -> bool:
     """
     export = read_export(path, skip_hash_check=skip_hash_check)
     if not export.is_sealed and not skip_hash_check:
-        raise CorruptionError(f"{path} is no snapshot of raftkv, or is truncated")
+        raise CorruptionError(f"{path} is not a raftkv snapshot, or is truncated")
     data = state / DATA_FILE
     with disk_errors(f"cannot copy {path} to {state}"):
         check_state(path)

@@ -148,7 +148,7 @@ class Session:
             for sequence, check, revision in zip(record.sequences, record.checks, record.revisions, strict=True):
                 session._keep(sequence, check, revision or next(answers).SerializeToString(deterministic=True))
         except (DecodeError, ValueError, StopIteration) as error:
-            raise CorruptionError(f"the record of a session makes no sense: {error}") from error
+            raise CorruptionError(f"the record of a session is damaged: {error}") from error
         return session
 
 

@@ -136,7 +136,7 @@ def verify_snapshot(path: Path) -> Seal:
         seal, sealed_bytes, digest = _read_seal(path, file)
         file.seek(0)
         if _digest(file, sealed_bytes) != digest:
-            raise CorruptionError(f"{path} is damaged: its digest is another")
+            raise CorruptionError(f"{path} is damaged: its digest does not match")
     # If the sender's state was already damaged when the sender made the snapshot, the checksum matches the damaged state.
     check_state(path)
     return seal
@@ -146,11 +146,11 @@ def _read_seal(path: Path, file: BinaryIO) -> tuple[Seal, int, bytes]:
     """Return the seal of a snapshot file, the number of bytes that its digest covers, and the digest."""
     size = file.seek(0, os.SEEK_END)
     if size < _SEAL.size:
-        raise CorruptionError(f"{path} is torn: {size} bytes")
+        raise CorruptionError(f"{path} is truncated: {size} bytes")
     file.seek(size - _SEAL.size)
     magic, cluster_id, data_bytes, meta_bytes, digest = _SEAL.unpack(file.read(_SEAL.size))
     if magic != _MAGIC or data_bytes + meta_bytes != size - _SEAL.size:
-        raise CorruptionError(f"{path} is torn, or no snapshot: {size} bytes, no seal at the end")
+        raise CorruptionError(f"{path} is truncated, or not a snapshot: {size} bytes, no seal at the end")
     file.seek(data_bytes)
     try:
         meta = decode_snapshot_meta(file.read(meta_bytes))
@@ -162,7 +162,7 @@ def _read_seal(path: Path, file: BinaryIO) -> tuple[Seal, int, bytes]:
 def stage(path: Path, state: Path, seal: Seal) -> None:
     """Prepare a snapshot for `swap_in`: move it into the state directory, cut off metadata and checksum, and sync it."""
     incoming = state / INCOMING_FILE
-    with disk_errors(f"cannot take over the snapshot {path}"):
+    with disk_errors(f"cannot prepare the snapshot {path}"):
         try:
             path.replace(incoming)
         except OSError as error:
@@ -202,7 +202,7 @@ def swap_in(state: Path) -> None:
     """Replace the data file by the one that `stage` or `stage_copy` has prepared. This process must have closed the
     state. Another process that has the old file open, such as a backup, can continue to read it.
     """
-    with disk_errors(f"cannot swap in a snapshot in {state}"):
+    with disk_errors(f"cannot install a snapshot in {state}"):
         (state / INCOMING_FILE).replace(state / DATA_FILE)
         sync_directory(state)
 

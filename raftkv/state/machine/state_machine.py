@@ -145,7 +145,7 @@ class StateMachine:
         """After a commit, a restart or an error, load the replicated records from the last LMDB commit."""
         found = records.load(self._store)
         if found is None:
-            raise CorruptionError(f"{self._path} has lost its records")
+            raise CorruptionError(f"{self._path}: the state machine's records are missing")
         self.records = self._application.records = found
         if found.cluster_version >= LONG_KEYS:
             self._store.enable_long_keys()

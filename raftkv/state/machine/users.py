@@ -49,7 +49,7 @@ def load_users(store: Store) -> UserTable:
             roles=_all(store, _ROLE_PREFIX, _decoded_role),
         )
     except (DecodeError, UnicodeDecodeError) as error:
-        raise CorruptionError(f"{store.environment.path}: the records of users make no sense: {error}") from error
+        raise CorruptionError(f"{store.environment.path}: the records of users are damaged: {error}") from error
 
 
 def lease_is_in(store: Store, lease_id: int, keys: KeySet) -> bool:

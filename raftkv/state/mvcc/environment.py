@@ -250,7 +250,7 @@ class Environment:
         expected = self.committed_bytes
         actual = data.stat().st_size
         if actual < expected:
-            raise CorruptionError(f"{data} is torn: {actual} bytes, its header says {expected}")
+            raise CorruptionError(f"{data} is truncated: {actual} bytes, its header says {expected}")
 
     # --- transactions -------------------------------------------------------------------------------------------------
 

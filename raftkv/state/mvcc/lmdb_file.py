@@ -92,7 +92,7 @@ class PageFile:
             self._page_bytes = self.meta.page_bytes
             self.used_bytes = (self.meta.last_page + 1) * self._page_bytes
             if self.size < self.used_bytes:
-                raise self.damaged(f"it is torn: {self.size} bytes, its header says {self.used_bytes}")
+                raise self.damaged(f"it is truncated: {self.size} bytes, its header says {self.used_bytes}")
             os.posix_fadvise(self._descriptor, 0, self.used_bytes, os.POSIX_FADV_WILLNEED)
             self._met = bytearray(self.meta.last_page + 1)
             self._met[:_META_PAGES] = b"\1" * _META_PAGES

@@ -31,7 +31,7 @@ def test_drill_requests_are_refused_unless_drills_are_enabled(servers: Servers) 
     [
         (BreakRequest(fault=Fault.CUT), "1 to 60000 ms, not 0"),
         (BreakRequest(fault=Fault.CUT, duration_ms=60_001), "1 to 60000 ms, not 60001"),
-        (BreakRequest(fault=99, duration_ms=1), "knows no fault 99"),
+        (BreakRequest(fault=99, duration_ms=1), "unknown fault 99"),
     ],
     ids=["no duration", "too long", "unknown"],
 )
@@ -58,7 +58,7 @@ def test_a_node_has_one_injected_fault_at_a_time_until_it_is_healed(servers: Ser
     healed = api.call(DRILL, "Heal", HealRequest())
 
     assert isinstance(second, Failed)
-    assert "DISK_STALL is on" in second.text
+    assert "DISK_STALL is active" in second.text
     assert isinstance(stalled, Failed)
     assert healed.healed == Fault.DISK_STALL
     assert not isinstance(api.put(b"a", b"3"), Failed)

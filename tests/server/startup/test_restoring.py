@@ -283,10 +283,10 @@ def test_restoring_a_file_that_is_no_snapshot_is_refused(tmp_path: Path) -> None
     for content in (b"", b"hello" * 1000, os.urandom(512) + bytes(32)):
         path = tmp_path / "any"
         path.write_bytes(content)
-        assert "no snapshot of raftkv" in str(refused(path, tmp_path)), content[:20]
+        assert "not a raftkv snapshot" in str(refused(path, tmp_path)), content[:20]
     sealed_nothing = b"hello" * 1024
     path.write_bytes(sealed_nothing + hashlib.sha256(sealed_nothing).digest())
-    assert "no snapshot of raftkv" in str(refused(path, tmp_path))
+    assert "not a raftkv snapshot" in str(refused(path, tmp_path))
 
 
 def test_restoring_a_database_without_its_log_needs_a_flag(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ def test_a_cluster_version_newer_than_the_program_stops_the_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = open_machine(tmp_path)
-    with pytest.raises(DataDirError, match=f"at version {CLUSTER_VERSION + 1}, and this"):
+    with pytest.raises(DataDirError, match=f"at version {CLUSTER_VERSION + 1}, but this"):
         raised(machine, CLUSTER_VERSION + 1)
     machine.close(commit=False)
 

@@ -72,7 +72,7 @@ def test_a_member_table_is_equal_after_encoding_and_decoding() -> None:
 
 @pytest.mark.parametrize("data", [b"\xff", b"", b"\x7a\x00"], ids=["no message", "no change", "a later kind"])
 def test_an_unknown_membership_change_stops_the_node(data: bytes) -> None:
-    with pytest.raises(ValueError, match="change of the members"):
+    with pytest.raises(ValueError, match="membership change"):
         after_change(TABLE, data)
 
 

@@ -209,7 +209,7 @@ def test_a_truncated_state_file_is_reported_and_not_changed(tmp_path: Path) -> N
     data = tmp_path / "one" / "data.mdb"
     os.truncate(data, 3 * 4096)
 
-    with pytest.raises(CorruptionError, match="torn"):
+    with pytest.raises(CorruptionError, match="truncated"):
         open_machine(tmp_path / "one")
     assert data.stat().st_size == 3 * 4096
 

@@ -168,7 +168,7 @@ def test_a_truncated_database_file_is_never_mapped(tmp_path: Path) -> None:
     store.close()
     os.truncate(tmp_path / "data.mdb", 5 * 4096)
 
-    with pytest.raises(CorruptionError, match="torn"):
+    with pytest.raises(CorruptionError, match="truncated"):
         Store(tmp_path, map_bytes=1 << 24)
 
 
