@@ -120,12 +120,10 @@ def replace_authority(ctx: click.Context, finish: bool) -> None:
     files = _directory(ctx)
     if finish:
         files.forget_old_authorities()
-        click.echo(f"The old authority is trusted no more. Copy the files in {files.path} to their hosts")
+        click.echo(f"The old CA is no longer trusted. Copy the files in {files.path} to their hosts")
     else:
         files.replace_authorities()
-        click.echo(
-            f"Both authorities are trusted. Copy the files in {files.path} to their hosts, then: raftkv cert renew"
-        )
+        click.echo(f"Both CAs are trusted. Copy the files in {files.path} to their hosts, then: raftkv cert renew")
 
 
 def _directory(ctx: click.Context) -> CertificateDirectory:

@@ -72,14 +72,14 @@ class CertificateDirectory:
             newest = self._trusted(AUTHORITY_OF[file.stem])[0]
             if _signing_key(certificate) != _own_key(newest):
                 raise ConfigError(
-                    f"{file} is of the old authority; first: raftkv cert renew, and copy the files to their hosts"
+                    f"{file} is signed by the old CA; first: raftkv cert renew, and copy the files to their hosts"
                 )
         for name in set(AUTHORITY_OF.values()):
             self._write_trusted(name, self._trusted(name)[:1])
 
     def _issue(self, name: str, kind: str, hosts: Collection[str]) -> None:
         if name in ("", ".", "..", AUTHORITY) or "/" in name:
-            raise ConfigError(f"{name!r} is no name for a directory of certificates")
+            raise ConfigError(f"{name!r} is not a valid name for a directory of certificates")
         authority = AUTHORITY_OF[kind]
         folder = self._folder(AUTHORITY)
         if not (folder / f"{authority}.key").exists():

@@ -259,7 +259,7 @@ class Channel:
                 return False
             if now >= ping_at:
                 if has_pinged:
-                    self._lose("the server gives no sign of life")
+                    self._lose("the server does not respond to pings")
                     return False
                 self._carrier.ping()
                 has_pinged, ping_at = True, now + self._ping_timeout_s

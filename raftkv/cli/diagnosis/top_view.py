@@ -88,7 +88,7 @@ class Screen:
         if trouble:
             return Text(trouble, style="bold red")
         if not now["has_quorum"]:
-            return Text("no quorum: nothing is written", style="bold red")
+            return Text("no quorum: the cluster accepts no writes", style="bold red")
         spare = now["spare"]
         style = "bold green" if now["healthy"] else "bold yellow" if spare else "bold red"
         lead = f"{now['leader']} leads term {now['term']}"
@@ -124,7 +124,10 @@ class Screen:
             Text(_size(member["disk_free_bytes"])),
             Text(f"{member['watches']:,}"),
             Text(f"{self._rate(member, 'processor_ms') / 10:.0f} %"),
-            Text("; ".join(member["reasons"]) or member["health"], style="" if is_well else "red"),
+            Text(
+                "; ".join(member["reasons"]) or ("healthy" if is_well else member["health"]),
+                style="" if is_well else "red",
+            ),
         ]
 
     def _bars(self) -> Text:
@@ -140,7 +143,7 @@ class Screen:
         for member in answering:
             for other, link in member["links"].items():
                 if link["trouble"] and other in names:
-                    yield Text(f"{member['name']} and {other} do not reach each other: {link['trouble']}", style="red")
+                    yield Text(f"{member['name']} and {other} cannot reach each other: {link['trouble']}", style="red")
 
     def _drill(self) -> Iterator[Text]:
         drill = self._now["drill"]

@@ -44,7 +44,9 @@ class Since(click.ParamType):  # type: ignore[type-arg]  # Not generic in older 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         seconds = value if isinstance(value, float) else _moment(value)
         if seconds is None:
-            self.fail(f'"{value}" is none of 10m, 14:02, 14:02:03, 2026-01-31, 2026-01-31T14:02:03', param, ctx)
+            self.fail(
+                f'"{value}" is not a time such as 10m, 14:02, 14:02:03, 2026-01-31, 2026-01-31T14:02:03', param, ctx
+            )
         return seconds
 
 

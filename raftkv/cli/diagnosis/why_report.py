@@ -110,7 +110,7 @@ def _preamble(report: Report) -> Iterator[str]:
         if record.unreadable_count:
             gaps.append(f"{narration.counted(record.unreadable_count, 'line', 'lines')} cannot be read")
         if gaps:
-            yield click.style(f"the record of {record.node} is not whole: {', '.join(gaps)}", fg="yellow")
+            yield click.style(f"the record of {record.node} is incomplete: {', '.join(gaps)}", fg="yellow")
     for node, ahead_s in report.timeline.ahead_s.items():
         which = "ahead of" if ahead_s > 0 else "behind"
         yield click.style(

@@ -54,7 +54,7 @@ def move_leader(settings: Settings, arguments: tuple[str, ...], successor: str |
     statuses = statuses_of(settings, members)
     leader = next((one for one in statuses if _leads(one)), None)
     if leader is None:
-        raise Failure("no member leads now; try again in a moment")
+        raise Failure("the cluster has no leader; try again in a moment")
     wanted = id_of(successor, members) if successor else most_up_to_date(statuses)
     with caller_of(settings, [leader.endpoint]) as caller:
         response = caller.call(paths.MOVE_LEADER, targetID=wanted)
@@ -80,7 +80,7 @@ def most_up_to_date(statuses: Sequence[EndpointStatus]) -> int:
     """
     healthy = [one.response for one in statuses if not (_leads(one) or one.response.isLearner or one.response.errors)]
     if not healthy:
-        raise Failure("there is no healthy follower to hand over to")
+        raise Failure("there is no healthy follower that could take over")
     best = max(healthy, key=lambda response: (response.raftIndex, response.raftAppliedIndex, response.header.member_id))
     return best.header.member_id
 

@@ -86,7 +86,9 @@ def member_replace(
                 # Ignore output errors here. The user must still see the text of the following `Failure`, because this
                 # text contains the command that adds the new member.
                 show_removed(MemberChanged(member=old.ID, response=removed))
-            raise Failure(f"{_called(old)} is removed, the new one could not be added ({error}): {rest}") from None
+            raise Failure(
+                f"{_called(old)} was removed, but the new member could not be added ({error}); run: {rest}"
+            ) from None
         warn_of_plain_urls(urls, added.members)
         # Print the removal only after the new member was added, because an output error would otherwise prevent the
         # addition.
@@ -110,7 +112,7 @@ def _refuse_what_could_not_be_added(
         names = ", ".join(map(_called, learners))
         raise bad_arguments(f"--wait needs another learner, and the limit is reached ({names}): promote or remove one")
     if not learner and len(staying) - len(learners) == 1:
-        raise bad_arguments("one voter would be left, which takes the new member as a learner only: add --wait 10m")
+        raise bad_arguments("one voter would be left, so the new member must join as a learner: add --wait 10m")
 
 
 def _called(member: rpc_pb2.Member) -> str:

@@ -84,7 +84,7 @@ def txn(settings: Settings, interactive: bool) -> None:
             lines = completed(lines)
         request = read_txn(lines, prompt=_prompt if interactive else _no_prompt)
     except UnicodeDecodeError as error:
-        raise _invalid(f"the input is no text in {error.encoding.upper()}; save it as UTF-8") from None
+        raise _invalid(f"the input is not valid {error.encoding.upper()}; save it as UTF-8") from None
     show(call(settings, paths.TXN, request))
 
 

@@ -126,7 +126,7 @@ class Migration:
         # Two different clusters can have the same cluster ID, because IDs are computed from names and URLs, which are
         # often the default ones.
         if theirs.cluster_id == ours.cluster_id and before <= now <= after:
-            raise Failure("SOURCE and --endpoints are the same cluster; --endpoints says where to copy to")
+            raise Failure("SOURCE and --endpoints are the same cluster; --endpoints is the destination")
         held = await destination.count(prefix=self._prefix)
         if held and not self._replaces:
             raise Failure(
@@ -136,8 +136,8 @@ class Migration:
         total = await source.count(prefix=self._prefix)
         if held and not total:
             raise Failure(
-                f"SOURCE has no keys: --replace would delete all {held:,} of {', '.join(self._destination.endpoints)}. Are the two the "
-                "wrong way round? --endpoints says where to copy to"
+                f"SOURCE has no keys: --replace would delete all {held:,} of {', '.join(self._destination.endpoints)}. Are they "
+                "swapped? --endpoints is the destination"
             )
         return total
 
@@ -145,16 +145,16 @@ class Migration:
         progress, began = self._progress, time.monotonic()
 
         def rate() -> str:
-            return f"{copy.looked_at / (time.monotonic() - began):,.0f} a second"
+            return f"{copy.looked_at / (time.monotonic() - began):,.0f} per second"
 
         progress.describe = lambda: f"copying: {copy.looked_at:,} of {total:,} keys, {rate()}"
         await copy.copy()
-        progress.tell(f"{copy.looked_at:,} keys are there after {time.monotonic() - began:.1f} s, {rate()}")
+        progress.tell(f"{copy.looked_at:,} keys copied in {time.monotonic() - began:.1f} s, {rate()}")
         self._is_copied = True
         if self._is_once:
             is_to_end.set()
         else:
-            progress.tell("following; stop whoever writes to the source, then press Ctrl-C to compare both and end")
+            progress.tell("following; stop all writers to the source, then press Ctrl-C to compare and finish")
         progress.describe = lambda: f"following: {copy.changes:,} changes copied"
         await copy.follow(is_to_end)
         progress.describe = lambda: f"comparing: {copy.looked_at:,} of {total:,} keys"
@@ -164,11 +164,11 @@ class Migration:
         users, error = ((), "") if self._prefix else await self._copy_users()
         if behind := await copy.behind():
             progress.tell(
-                f"the source has changed {behind:,} times since: whoever still writes there is not copied any more"
+                f"the source has {behind:,} later revisions, which were not copied: a client still writes to it"
             )
         if (ours := await copy.revision_here()) <= found.revision:
             progress.tell(
-                f"revisions begin anew: {ours:,} here, {found.revision:,} at the source. Clients that remember them, Kubernetes' above all, "
+                f"revisions begin anew: {ours:,} here, {found.revision:,} at the source. Clients that store revisions, such as Kubernetes, "
                 "miss changes until they are restarted"
             )
         for key, reason in copy.left_out.items():
@@ -199,7 +199,7 @@ class Migration:
         if users:  # Even after an error, because the next run does not create these users again.
             self._progress.tell(
                 f"users who have no password yet: {', '.join(users)}; raftkv user passwd NAME gives one. Do that before raftkv auth enable: "
-                "nobody gets in without one, not even to switch it off"
+                "without a password nobody can log in, not even to disable authentication"
             )
         return tuple(users), failure
 

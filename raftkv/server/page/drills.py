@@ -12,8 +12,8 @@ from raftkv.server.page.member_calls import Members, NoAnswer
 
 FAULTS: Final[dict[str, tuple[Any, float, str]]] = {
     "crash": (Fault.CRASH, 1.0, "{} is killed"),
-    "hang": (Fault.HANG, 5.0, "{} stands still for 5 seconds"),
-    "cut": (Fault.CUT, 8.0, "{} and the others do not reach each other for 8 seconds"),
+    "hang": (Fault.HANG, 5.0, "{} hangs for 5 seconds"),
+    "cut": (Fault.CUT, 8.0, "{} is cut off from the other members for 8 seconds"),
 }
 """The faults that a user of the page can start, each with its duration in seconds and its description."""
 ANSWER_S: Final = 2.0
@@ -38,7 +38,7 @@ class Drills:
             asked = json.loads(body)
             name, fault = str(asked["member"]), str(asked["fault"])
         except (ValueError, TypeError, KeyError, RecursionError):
-            raise NotDone('expected is {"member": NAME, "fault": NAME}') from None
+            raise NotDone('invalid request; expected: {"member": NAME, "fault": NAME}') from None
         if fault not in FAULTS:
             raise NotDone(f"no fault {fault!r}; allowed: {', '.join(FAULTS)}")
         members = {member.name: member.ID for member in self._sources.node.members}
@@ -49,5 +49,5 @@ class Drills:
         try:
             await self._members.ask(members[name], paths.BREAK, request, timeout_s=ANSWER_S)
         except NoAnswer as error:
-            raise NotDone(f"{name} does not do it: {error}") from None
+            raise NotDone(f"the drill did not start on {name}: {error}") from None
         return words.format(name)

@@ -42,14 +42,14 @@ def refusal(headers: Mapping[str, str], names: Collection[str], *, is_navigation
     """
     host = headers.get("host", "")
     if not _is_own(host, names):
-        return f"{host or 'a request without a Host'} is no name of this cluster: use its address, or --host-whitelist"
+        return f"Host {host!r} is not a name of this cluster; use an IP address, or add the name to --host-whitelist"
     if is_navigation:
         return ""
     origin = headers.get("origin")
     if headers.get("sec-fetch-site", "none") not in SAME_SITE or (
         origin is not None and _place(origin) != host.lower()
     ):
-        return "another site's page may not ask"
+        return "cross-site requests are not allowed"
     return ""
 
 

@@ -81,7 +81,7 @@ class Page:
         elif (exchange.method, name) in self._live:
             await self._answer_live(exchange, *self._live[exchange.method, name])
         else:
-            await _refuse(exchange, 404, "the page has no such part")
+            await _refuse(exchange, 404, "not found")
 
     async def _answer_live(self, exchange: Exchange, do: Answer, path: str) -> None:
         try:
@@ -104,7 +104,7 @@ class Page:
     async def _show(self, exchange: Exchange) -> None:
         """Send the state of the cluster once a second, until the browser disconnects or the node stops."""
         if self._watching >= WATCHING_MAX:
-            await _refuse(exchange, 503, f"{WATCHING_MAX} pages are open here already; ask another member")
+            await _refuse(exchange, 503, f"{WATCHING_MAX} pages are already open on this node; use another member")
             return
         self._watching += 1
         stopping = self._sources.stopping
@@ -142,7 +142,7 @@ class Page:
             while len(body) <= BODY_BYTES_MAX and (piece := await exchange.read()):
                 body += piece
             if len(body) > BODY_BYTES_MAX:
-                raise NotDone(f"at most {BODY_BYTES_MAX} bytes are read")
+                raise NotDone(f"the request is larger than {BODY_BYTES_MAX} bytes")
             did = await self._drills.make(body)
         except (NotDone, MalformedBody) as error:
             await exchange.respond(400, [*COMMON, JSON], json.dumps({"message": str(error)}).encode())

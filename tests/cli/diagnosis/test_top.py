@@ -97,7 +97,7 @@ def test_top_shows_broken_links_and_the_last_drill() -> None:
     console.print(screen.draw())
 
     text = console.file.getvalue()
-    assert "n3 and n1 do not reach each other: cut off by a drill\n" in text
+    assert "n3 and n1 cannot reach each other: cut off by a drill\n" in text
     assert "last drill passed 2 min 0 s ago: at most 22 ms without a write or a read\n" in text
 
 

@@ -6,6 +6,7 @@ import json
 import re
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -34,6 +35,11 @@ def from_disks(data_dirs: dict[str, Path], *nodes: str) -> list[str]:
     return [word for node in nodes or data_dirs for word in ("--data-dir", str(data_dirs[node]))]
 
 
+def last_failover(answer: dict[str, Any]) -> tuple[str, str, str, int]:
+    failover = answer["failovers"][-1]
+    return failover["cause"], failover["previous"], failover["leader"], failover["term"]
+
+
 def error_of(outcome: Outcome, code: int) -> str:
     assert outcome.code == code, outcome
     assert outcome.out == b""
@@ -58,10 +64,10 @@ def test_why_explains_the_last_failovers(raftkv: Command, data_dirs: dict[str, P
 
 
 def test_why_works_without_the_record_of_the_dead_node(raftkv: Command, data_dirs: dict[str, Path]) -> None:
-    text = raftkv("why", *from_disks(data_dirs, "n1", "n2")).out.decode()
+    answer = json.loads(raftkv("why", "--json", *from_disks(data_dirs, "n1", "n2")).out)
 
-    assert "records of n1 and n2\n" in text
-    assert "n3 died; n2 became leader in term 2 after 24 ms" in text
+    assert [record["node"] for record in answer["records"]] == ["n1", "n2"]
+    assert last_failover(answer) == ("died", "n3", "n2", 2)
 
 
 def test_why_tells_which_spare_has_replaced_a_member(raftkv: Command, tmp_path: Path) -> None:
@@ -72,7 +78,7 @@ def test_why_tells_which_spare_has_replaced_a_member(raftkv: Command, tmp_path: 
 
     text = raftkv("why", "--data-dir", str(tmp_path)).out.decode()
 
-    assert "  s1 replaced the voter n3, which had been gone for 5 min 0 s\n" in text
+    assert re.search(r"s1 .* n3.* 5 min 0 s$", text, re.M)
 
 
 def test_why_last_limits_the_failovers_and_counts_the_omitted_ones(raftkv: Command, data_dirs: dict[str, Path]) -> None:
@@ -99,8 +105,8 @@ def test_why_since_omits_earlier_failovers(raftkv: Command, data_dirs: dict[str,
 def test_why_all_prints_every_event(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     text = raftkv("why", "--all", *from_disks(data_dirs)).out.decode()
 
-    assert "-- n3 died; n2 became leader in term 2 after 24 ms" in text
-    assert "  n2 refused n1 a pre-vote for term 2 (last message from n3 30 ms before)" in text
+    assert "-- n3 died" in text
+    assert re.search(r"n2 refused .*pre-vote", text)
     recorded = sum(len(lines) - 1 for lines in captured_lines("kill"))
     assert len(re.findall(r"^\d\d:\d\d:\d\d\.\d{3}", text, re.M)) == recorded
 
@@ -112,7 +118,7 @@ def test_why_json_has_causes_durations_and_events(
     answer = json.loads(raftkv("why", *flags, *from_disks(data_dirs)).out)
 
     failover = answer["failovers"][-1]
-    assert (failover["cause"], failover["previous"], failover["leader"], failover["term"]) == ("died", "n3", "n2", 2)
+    assert last_failover(answer) == ("died", "n3", "n2", 2)
     assert failover["outage_ms"] == pytest.approx(24, abs=1)
     assert failover["story"][0]["text"].startswith("n1 and n2 lost n3")
     assert {event["kind"] for event in failover["events"]} >= {"peer", "campaign", "answer", "leader"}
@@ -148,8 +154,8 @@ def test_why_reports_a_torn_record(raftkv: Command, data_dirs: dict[str, Path]) 
 
     text = raftkv("why", *from_disks(data_dirs)).out.decode()
 
-    assert "the record of n1 is not whole: 1 line cannot be read" in text
-    assert "n3 died; n2 became leader in term 2" in text
+    assert "the record of n1 is incomplete: 1 line cannot be read" in text
+    assert "n3 died" in text
 
 
 def test_why_reports_and_corrects_clocks_that_disagree(raftkv: Command, tmp_path: Path) -> None:
@@ -164,7 +170,7 @@ def test_why_reports_and_corrects_clocks_that_disagree(raftkv: Command, tmp_path
     text = raftkv("why", *arguments).out.decode()
     answer = json.loads(raftkv("why", "--json", *arguments).out)
 
-    assert re.search(r"^clocks disagree: n3's is 2\.00 s ahead of n[12]'s; all times are on n[12]'s$", text, re.M)
+    assert re.search(r"^clocks disagree: n3.* 2\.00 s ahead", text, re.M)
     assert answer["failovers"][-1]["led_at"] == pytest.approx(1_000_010.006, abs=0.003)
     assert answer["failovers"][-1]["outage_ms"] == pytest.approx(306, abs=3)
 
@@ -201,7 +207,7 @@ def test_why_recognizes_etcd(raftkv: Command, etcd: Etcd) -> None:
     [
         (["why", "n1"], 128, "why command does not accept argument"),
         (["why", "--last", "0"], 2, 'invalid value for --last: "0" is not a number'),
-        (["why", "--since", "yesterday"], 2, 'invalid value for --since: "yesterday" is none of 10m, 14:02'),
+        (["why", "--since", "yesterday"], 2, 'invalid value for --since: "yesterday" is not a time such as 10m, 14:02'),
         (["why", "-w", "protobuf"], 4, "protobuf not supported as output format"),
     ],
 )

@@ -27,7 +27,7 @@ def test_the_page_is_served_under_addresses_and_the_clusters_host_names(host: st
 )
 def test_the_page_is_refused_under_a_foreign_host_name(host: str) -> None:
     """With DNS rebinding, such a name can resolve to this node."""
-    assert "is no name of this cluster" in refusal({"host": host}, NAMES, is_navigation=True)
+    assert "is not a name of this cluster" in refusal({"host": host}, NAMES, is_navigation=True)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_the_page_is_refused_under_a_foreign_host_name(host: str) -> None:
 def test_requests_of_other_sites_are_refused_except_links(headers: dict[str, str]) -> None:
     asked = {"host": "10.0.0.1:2379"} | headers
 
-    assert refusal(asked, NAMES, is_navigation=False) == "another site's page may not ask"
+    assert refusal(asked, NAMES, is_navigation=False) == "cross-site requests are not allowed"
     assert refusal(asked, NAMES, is_navigation=True) == ""
 
 
@@ -87,11 +87,11 @@ def test_the_host_of_an_absolute_request_url_is_checked(cluster: LocalCluster) -
 @pytest.mark.parametrize(
     ("body", "message"),
     [
-        ("", 'expected is {"member": NAME, "fault": NAME}'),
-        ("[]", 'expected is {"member": NAME, "fault": NAME}'),
+        ("", 'invalid request; expected: {"member": NAME, "fault": NAME}'),
+        ("[]", 'invalid request; expected: {"member": NAME, "fault": NAME}'),
         ('{"member": "n9", "fault": "crash"}', "no member 'n9'; allowed: n1, n2, n3"),
         ('{"member": "n1", "fault": "fire"}', "no fault 'fire'; allowed: crash, hang, cut"),
-        ("x" * 5000, "at most 4096 bytes are read"),
+        ("x" * 5000, "the request is larger than 4096 bytes"),
     ],
 )
 def test_an_invalid_drill_request_of_the_page_is_refused_with_the_reason(

@@ -70,7 +70,7 @@ def test_the_page_compares_and_restores_an_old_value(
     browser.click(".versions button", "revision")
     assert browser.see("#key .value", "blue").split("\n")[:3] == ["- colour: blue", "+ colour: red", "  size: 1"]
     browser.click("#restore")
-    browser.see("#key", "is back")
+    browser.see("#key", "was restored")
 
     found = kv.get("page/config")
     assert found is not None
@@ -94,7 +94,7 @@ def test_the_page_restores_a_deleted_key(cluster: LocalCluster, browser: Browser
     browser.click("#key .versions button", f"revision {before - 1}")
     browser.see("#key .value", "second")
     browser.click("#restore")
-    browser.see("#key [role=status]", "is back")
+    browser.see("#key [role=status]", "was restored")
     found = kv.get("page/gone")
     assert found is not None
     assert found.text == "second"
@@ -128,7 +128,7 @@ def test_the_page_shows_the_links_of_a_cut_off_node(cluster: LocalCluster, brows
     browser.go(page_of(cluster, leader))
     browser.click(f"tr[data-key='{id_of(kv, follower)}'] button", "cut off")
 
-    browser.click("summary", "Links between them")
+    browser.click("summary", "Links between members")
 
     browser.wait(lambda: len(browser.texts("#links td.cut")) == 4, "cut links to both of the others, and from them")
 

@@ -1,4 +1,4 @@
-// Rates and latencies as lines that move: the last two minutes, from what members count, event by event.
+// Charts of rates and latencies in the last two minutes, computed from the members' counters.
 
 import { colourOf } from "./members.js";
 import { count, drawn, element, milliseconds, say } from "./dom.js";
@@ -13,14 +13,14 @@ export class Charts {
     this.last = null;
     this.turns = [];
     this.charts = {
-      writes: new Chart(parent, "writes a second", count),
-      reads: new Chart(parent, "reads a second", count),
-      read: new Chart(parent, "one read through the quorum", milliseconds),
-      log: new Chart(parent, "log write, each member", milliseconds),
+      writes: new Chart(parent, "writes per second", count),
+      reads: new Chart(parent, "reads per second", count),
+      read: new Chart(parent, "linearizable read latency", milliseconds),
+      log: new Chart(parent, "log write latency per member", milliseconds),
     };
   }
 
-  /** What the members' counts have grown by since the last event. */
+  /** Add the increase of the members' counters since the last event. */
   add(cluster) {
     const before = this.last;
     this.last = cluster;
@@ -32,7 +32,7 @@ export class Charts {
     };
     const seconds = before ? at - before.clock : 0;
     if (seconds > 0) {
-      const writes = cluster.members.map((member) => grown(member, "puts") + grown(member, "deletes")); // Each applies all.
+      const writes = cluster.members.map((member) => grown(member, "puts") + grown(member, "deletes")); // Every member applies all writes.
       const reads = cluster.members.map((member) => grown(member, "reads"));
       this.charts.writes.add(at, "", Math.max(0, ...writes) / seconds);
       this.charts.reads.add(at, "", reads.reduce((sum, one) => sum + one, 0) / seconds);
@@ -113,7 +113,7 @@ function scale(highest) {
   return [1, 2, 5, 10].map((step) => step * power).find((step) => step >= highest);
 }
 
-/** A line that breaks where nothing is known. */
+/** A line with gaps where values are missing. */
 function path(points, x, y) {
   let isOpen = false;
   return points

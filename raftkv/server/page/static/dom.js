@@ -7,7 +7,7 @@ export function element(tag, attributes = {}, ...children) {
   return filled(document.createElement(tag), attributes, children);
 }
 
-/** The same of a drawing. */
+/** The same for SVG. */
 export function drawn(tag, attributes = {}, ...children) {
   return filled(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
@@ -22,12 +22,12 @@ function filled(made, attributes, children) {
   return made;
 }
 
-/** Change a text only if it is another one: a selection in it stays. */
+/** Set a text only if it differs, so that a selection in it stays. */
 export function say(node, text) {
   if (node.textContent !== String(text)) node.textContent = text;
 }
 
-/** Have one child for each item, in their order; those that are there already stay, with their focus. */
+/** Keep one child for each item, in order. Existing children are reused, so they keep the focus. */
 export function keep(parent, items, keyOf, make, update = () => {}) {
   const there = new Map([...parent.children].map((child) => [child.dataset.key, child]));
   items.forEach((item, at) => {

@@ -1,4 +1,4 @@
-// The last drill: when, how it went, and its picture, drawn from numbers alone: the key may hold anything.
+// The time, result and chart of the last drill. The chart uses only numbers, because any client can write its key.
 
 import { clock, day, drawn, duration, element, milliseconds } from "./dom.js";
 import { toBase64, fromBase64, textOf } from "./text.js";
@@ -7,7 +7,7 @@ import { post } from "./server.js";
 const KEY = "raftkv-drill-last";
 const WIDTH = 1000;
 const HEIGHT = 170;
-const TOP = 42; // Three rows of words, which may stand close together.
+const TOP = 42; // Room for three rows of labels, so that close ones do not overlap.
 let shownAt = 0;
 
 export async function showDrill(drill) {
@@ -54,8 +54,8 @@ function pictureOf(text) {
   return element(
     "figure",
     { class: "wide" },
-    drawn("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": "Reads and writes that succeeded, over the drill" }, line(1, "var(--6)"), line(2, "var(--2)"), marks.flat(),
+    drawn("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": "Successful reads and writes during the drill" }, line(1, "var(--6)"), line(2, "var(--2)"), marks.flat(),
       drawn("text", { x: 0, y: HEIGHT - 2 }, `${Math.round(start)} s`), drawn("text", { x: WIDTH, y: HEIGHT - 2, "text-anchor": "end" }, `${Math.round(end)} s after the fault`)),
-    element("figcaption", {}, "Reads and writes that succeeded"),
+    element("figcaption", {}, "Successful reads and writes"),
   );
 }

@@ -1,4 +1,4 @@
-// Keys: listed by prefix, now or at a revision; each with its versions, compared, and put back.
+// Keys: listed by prefix, now or at a revision; each with its versions, which can be compared and restored.
 
 import { byId, bytes as sized, count, element, say } from "./dom.js";
 import { answers, post } from "./server.js";
@@ -22,7 +22,7 @@ export function openKeys() {
   list();
 }
 
-/** After an outage: look again for what could not be listed. */
+/** Repeat a listing that failed during an outage. */
 export function listAgain() {
   if (hasFailed) list();
 }
@@ -49,7 +49,7 @@ async function more(isFirst = false) {
     say(byId("count"), error.message);
     return;
   }
-  if (asked !== listing) return; // Something else is being looked for by now.
+  if (asked !== listing) return; // A newer search has replaced this one.
   const keys = (found.kvs ?? []).map((one) => one.key);
   document.querySelector("#keys ul").append(...keys.map((key) => element("li", {}, entry(key, asked.revision))));
   if (isFirst) say(byId("count"), found.count ? `${count(found.count)} key${found.count === "1" ? "" : "s"}` : "no keys");
@@ -81,7 +81,7 @@ async function open(key, revision = 0) {
     const { item: found } = await get(key, revision);
     const item = found ?? (revision ? undefined : (await lastBeforeDeletions(key)).at(-1));
     if (!item) {
-      article.replaceChildren(title(key), element("p", {}, "It is not there any more."));
+      article.replaceChildren(title(key), element("p", {}, "The key has been deleted."));
       return;
     }
     const versions = [item, ...(await earlier(key, item))];
@@ -115,7 +115,7 @@ async function earlier(key, item) {
   return found;
 }
 
-/** What the key held each time it was deleted, the oldest first. */
+/** The last version before each deletion of the key, the oldest first. */
 async function lastBeforeDeletions(key, since = 1) {
   const found = [];
   const watch = { create_request: { key, start_revision: since, prev_kv: true, filters: ["NOPUT"] } };
@@ -123,7 +123,7 @@ async function lastBeforeDeletions(key, since = 1) {
     if (!result) break;
     if (result.compact_revision) return lastBeforeDeletions(key, result.compact_revision);
     if (result.created) continue;
-    if (!result.events) break; // The progress that was asked for: there is no more.
+    if (!result.events) break; // The requested progress notification: no more events follow.
     found.push(...result.events.map((event) => event.prev_kv).filter(Boolean));
   }
   return found;
@@ -146,7 +146,7 @@ function draw(article, state) {
     element("p", { class: "soft" }, facts.filter(Boolean).join(" · ")),
     element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(article, state, version))),
     valueOf(chosen, isCurrent ? null : current),
-    element("p", { hidden: isCurrent }, element("button", { id: "restore", onclick: () => restore(article, state) }, "Put this one back")),
+    element("p", { hidden: isCurrent }, element("button", { id: "restore", onclick: () => restore(article, state) }, "Restore this version")),
   );
 }
 
@@ -156,14 +156,14 @@ function versionButton(article, state, version) {
   return element("button", { "aria-pressed": String(isChosen), onclick: () => draw(article, { ...state, chosen: version }) }, words);
 }
 
-/** A value; an older one as what differs from today's. */
+/** A value, or for an older version its differences from the current one. */
 function valueOf(chosen, current) {
   const text = readable(chosen);
   if (!current) return element("pre", { class: "value" }, text);
   const lines = difference(text, readable(current)).map(([sign, line]) =>
     element("span", { class: { "+": "added", "-": "removed", " ": "" }[sign] }, `${sign} ${line}\n`),
   );
-  return element("pre", { class: "value", "aria-label": "What has changed since" }, lines);
+  return element("pre", { class: "value", "aria-label": "Differences from the current value" }, lines);
 }
 
 function readable(item) {
@@ -171,14 +171,14 @@ function readable(item) {
   return text.length > SHOWN_CHARACTERS ? `${text.slice(0, SHOWN_CHARACTERS)}\n… ${count(text.length)} characters` : text;
 }
 
-/** Put an old value back, unless somebody has changed the key since it was shown. */
+/** Restore an old value, unless the key has changed since it was shown. */
 async function restore(article, { key, chosen, current }) {
   const compare = { key, target: "MOD", result: "EQUAL", mod_revision: current?.mod_revision ?? "0" };
   const put = { key, value: chosen.value ?? "", ignore_lease: Boolean(current) };
   try {
     const { succeeded } = await post("/v3/kv/txn", { compare: [compare], success: [{ request_put: put }] });
     await open(key);
-    const said = succeeded ? `The value of revision ${chosen.mod_revision} is back.` : "Somebody has changed it meanwhile: look again.";
+    const said = succeeded ? `The value of revision ${chosen.mod_revision} was restored.` : "Not restored: the key has changed in the meantime.";
     article.append(element("p", { role: "status", class: succeeded ? "good" : "bad" }, said));
   } catch (error) {
     article.append(element("p", { role: "alert", class: "bad" }, error.message));

@@ -1,4 +1,4 @@
-// Leases, with the keys that go with them. Asked for while they can be seen, every few seconds.
+// Leases with their keys, requested every few seconds while the section is visible.
 
 import { byId, count, duration, element, keep, say } from "./dom.js";
 import { post } from "./server.js";
@@ -28,7 +28,7 @@ export async function showLeases() {
 function draw(leases, all) {
   const none = byId("no-leases");
   none.hidden = all > 0 && all <= SHOWN;
-  say(none, all ? `${count(all)} leases; these are the first ${SHOWN}.` : "There are none.");
+  say(none, all ? `${count(all)} leases; these are the first ${SHOWN}.` : "No leases.");
   keep(
     document.querySelector("#leases tbody"),
     leases,

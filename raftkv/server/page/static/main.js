@@ -1,4 +1,4 @@
-// The page: follows the cluster through the node that served it, and goes to another one if that is lost.
+// Follows the cluster through the node that served the page, and switches to another node if that one fails.
 
 import { byId, duration } from "./dom.js";
 import { showDrill } from "./drill.js";
@@ -22,7 +22,7 @@ function tell(name, data) {
     others = data.members.filter((member) => member.name !== data.by && !member.trouble).flatMap((member) => member.client_urls);
     const contact = byId("contact");
     contact.className = "";
-    contact.textContent = `as ${data.by} sees it`;
+    contact.textContent = `served by ${data.by}`;
     byId("version").textContent = `raftkv ${data.version}, cluster ${data.cluster_id}`;
     showState(data);
     showMembers(data);
@@ -35,7 +35,7 @@ function tell(name, data) {
   }
 }
 
-/** Another member's page, if one is served: a picture tells, which every page may load. */
+/** Resolve to the URL if its member serves the page. Loading its icon tests that, because images may be cross-origin. */
 function reachable(url) {
   return new Promise((found) => {
     const picture = new Image();

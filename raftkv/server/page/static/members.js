@@ -1,4 +1,4 @@
-// Who is there, who leads, how many more may fail; the links between members; and buttons that break them, where that is allowed.
+// The leader, the members and the links between them, and the buttons for drills.
 
 import { byId, bytes, clock, count, duration, element, keep, milliseconds, say } from "./dom.js";
 import { post } from "./server.js";
@@ -7,7 +7,7 @@ const COLOURS = 8;
 const FAULTS = { crash: "kill", hang: "hang", cut: "cut off" };
 const colours = new Map();
 
-/** The same for a member wherever it is drawn. */
+/** A member has the same colour everywhere on the page. */
 export function colourOf(name) {
   if (!colours.has(name)) colours.set(name, `var(--${(colours.size % COLOURS) + 1})`);
   return colours.get(name);
@@ -18,13 +18,13 @@ export function showState(cluster) {
   const spare = byId("spare");
   say(spare.querySelector("b"), cluster.has_quorum ? cluster.spare : "!");
   say(spare.querySelector("span"), cluster.has_quorum ? "more may fail" : "no quorum");
-  const lead = cluster.leader ? `${cluster.leader} leads` : "Nobody leads";
+  const lead = cluster.leader ? `${cluster.leader} leads` : "No leader";
   say(document.querySelector("#leading h1"), lead);
   document.title = `${cluster.has_quorum ? cluster.spare : "!"} · ${lead} · raftkv`;
   const since = cluster.leader_since
     ? `since ${clock(cluster.leader_since)}, for ${duration(Math.max(0, cluster.clock - cluster.leader_since))} · term ${cluster.term} · `
     : "";
-  say(byId("since"), `${since}${cluster.serving} of ${cluster.voters} voting members serve · revision ${count(cluster.revision)}${cluster.next_change ? ` · ${cluster.next_change}` : ""}`);
+  say(byId("since"), `${since}${cluster.serving} of ${cluster.voters} voters available · revision ${count(cluster.revision)}${cluster.next_change ? ` · ${cluster.next_change}` : ""}`);
   showFindings(cluster.findings);
 }
 
@@ -54,7 +54,7 @@ function showTieBreaker(record, voters) {
   const line = byId("tie-breaker");
   line.hidden = !record;
   if (!record) return;
-  const successors = record.successors.join(" or ") || "nobody";
+  const successors = record.successors.join(" or ") || "no member";
   const last = record.half.length ? `, won by ${record.half.join(" and ")}` : "";
   const use = [2, 4].includes(voters) ? `if half of the members fail, ${successors} can take over` : `not needed for ${voters} voting members`;
   say(line, `Tie-breaker ${record.address} (term ${record.term}${last}): ${use}.`);
@@ -94,7 +94,7 @@ function showMember(row, member, withDrills) {
   meter.title = isSilent ? "" : `of a quota of ${bytes(member.quota_bytes)}`;
   say(disk, isSilent ? "–" : bytes(member.disk_free_bytes));
   say(watches, isSilent ? "–" : count(member.watches) + (member.watches_behind ? ` (${count(member.watches_behind)} behind)` : ""));
-  say(health, member.trouble ?? ([...member.reasons].join("; ") || member.health));
+  say(health, member.trouble ?? ([...member.reasons].join("; ") || (member.health === "well" ? "healthy" : member.health)));
   health.classList.toggle("bad", isSilent || member.health !== "well");
   drills.hidden = !withDrills;
   for (const button of drills.querySelectorAll("button")) button.disabled = isSilent || !member.takes_drills;
@@ -126,9 +126,9 @@ function showLinks(members) {
 
 function showLink(cell, member, other) {
   const link = member.links?.[other.name];
-  const trouble = link?.trouble ?? other.links?.[member.name]?.trouble; // One of the two may not have noticed.
+  const trouble = link?.trouble ?? other.links?.[member.name]?.trouble; // Only one side might have noticed.
   cell.className = trouble ? "cut" : "";
-  cell.title = link ? (trouble ?? `last heard ${milliseconds(link.heard_ms)} ago`) : "";
+  cell.title = link ? (trouble ?? `last message ${milliseconds(link.heard_ms)} ago`) : "";
   if (member.name === other.name) say(cell, "");
   else if (!link) say(cell, "?");
   else say(cell, trouble ? "cut" : link.round_trip_ms.toFixed(link.round_trip_ms < 10 ? 2 : 0));

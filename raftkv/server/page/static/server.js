@@ -4,10 +4,10 @@ import { byId } from "./dom.js";
 
 const UNAUTHENTICATED = 16;
 const [, place, brought] = /^#?(.*)&login=(.*)$/.exec(location.hash) ?? [];
-let token = brought ?? ""; // Its characters are those of URLs.
+let token = brought ?? ""; // A token needs no escaping in a URL.
 if (brought) location.replace(`#${place}`);
 
-/** Where the page goes on at another member, with the login: behind the #, which no server is told. */
+/** The URL of this page at another member. The token is in the fragment, which is not sent to servers. */
 export function continued(url) {
   const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
   return token && isAsSafe ? `${url}/${location.hash || "#"}&login=${token}` : `${url}/${location.hash}`;
@@ -22,10 +22,10 @@ function headers(more = {}) {
   return token ? { ...more, Authorization: token } : more;
 }
 
-/** Thrown with what the server said. */
+/** Thrown with the server's error message. */
 export class Refused extends Error {}
 
-/** A POST with JSON, there and back. */
+/** POST a JSON request, and return the JSON response. */
 export async function post(path, request) {
   for (;;) {
     const answer = await fetch(onThisNode(path), {
@@ -46,13 +46,13 @@ function needsLogin(answer, found) {
 
 let asking = null;
 
-/** Ask for a name and a password until the server takes them; once, however many wait for it. */
+/** Ask for a name and a password until the server accepts them. Concurrent callers share one dialog. */
 function logIn(why = "") {
   asking ??= new Promise((done) => {
     const dialog = byId("login");
     const form = dialog.querySelector("form");
     const trouble = dialog.querySelector("[role=alert]");
-    trouble.textContent = token ? why : ""; // Whoever has not tried yet has done nothing wrong.
+    trouble.textContent = token ? why : ""; // Show no error before the first login.
     form.onsubmit = async (event) => {
       event.preventDefault();
       const { name, password } = Object.fromEntries(new FormData(form));
@@ -62,7 +62,7 @@ function logIn(why = "") {
       });
       const found = await answer.json().catch(() => ({}));
       if (!found.token) {
-        trouble.textContent = found.message ?? "The server did not take that.";
+        trouble.textContent = found.message ?? "Login failed.";
         return;
       }
       token = found.token;
@@ -78,7 +78,7 @@ function logIn(why = "") {
   return asking;
 }
 
-/** The answers of a call that goes on, one by one, until the caller has enough of them. */
+/** Yield the responses of a streaming call until the caller stops reading. */
 export async function* answers(path, ...requests) {
   const enough = new AbortController();
   try {

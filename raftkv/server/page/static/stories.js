@@ -1,4 +1,4 @@
-// Elections as stories: what `raftkv why` tells, each opened up into what the members recorded.
+// Elections as `raftkv why` explains them, each with the events that the members recorded.
 
 import { clock, day, element, keep, milliseconds, precise } from "./dom.js";
 
@@ -14,7 +14,7 @@ export function showStories({ failovers, absences, exchanges }) {
   const parent = document.querySelector("#elections .stories");
   for (const word of parent.querySelectorAll(":scope > .soft")) word.remove();
   keep(parent, stories.slice(0, SHOWN), (story) => `${Math.round(story.at)} ${story.summary} ${story.events.length}`, shown);
-  if (!stories.length) parent.append(element("p", { class: "soft" }, "None that the members remember."));
+  if (!stories.length) parent.append(element("p", { class: "soft" }, "No election has been recorded."));
 }
 
 function shown(story) {
@@ -25,7 +25,7 @@ function shown(story) {
   return element("details", {}, summary, element("ol", {}, lines), evidence(story));
 }
 
-/** Every event that the story was made of, as it was recorded. */
+/** The recorded events on which an explanation is based. */
 function evidence({ events, outage_ms: outage }) {
   const first = events[0]?.at ?? 0;
   const rows = events.map(({ at, node, text, term, kind, own_clock: _clock, run: _run, seq: _seq, ...fields }) => {
@@ -33,5 +33,5 @@ function evidence({ events, outage_ms: outage }) {
     return element("li", {}, element("time", {}, `+${Math.round((at - first) * 1000)} ms`), element("div", {}, text, recorded));
   });
   const took = outage == null ? "" : `; ${milliseconds(outage)} without a leader`;
-  return element("details", { class: "evidence" }, element("summary", {}, `${events.length} events, as the members recorded them${took}`), element("ol", {}, rows));
+  return element("details", { class: "evidence" }, element("summary", {}, `${events.length} recorded events${took}`), element("ol", {}, rows));
 }

@@ -1,4 +1,4 @@
-// Bytes as text: what is no text, or cannot be seen, is written as \xNN.
+// Bytes as text: invalid UTF-8 and invisible characters are written as \xNN.
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 const UNSEEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\uffff]/gu;
@@ -15,7 +15,7 @@ export function toBase64(bytes) {
 
 const escaped = (bytes) => [...bytes].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
 
-/** As it is, or byte by byte where it is no UTF-8. */
+/** Decode UTF-8, or else escape all bytes that are not printable ASCII. */
 export function textOf(bytes) {
   try {
     return strict.decode(bytes);
@@ -24,12 +24,12 @@ export function textOf(bytes) {
   }
 }
 
-/** For people: also what would not be seen, or would turn the rest around. */
+/** Like `textOf`, but also escapes invisible characters, and those that change the direction of text. */
 export function visible(bytes) {
   return textOf(bytes).replace(UNSEEN, (character) => escaped(new TextEncoder().encode(character)));
 }
 
-/** The first key after all that begin so; `\0` where there is none. */
+/** The first key after all keys with this prefix; `\0` if there is none. */
 export function prefixEnd(bytes) {
   const end = [...bytes];
   while (end.length && end.at(-1) === 0xff) end.pop();
