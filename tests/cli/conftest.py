@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,8 +18,8 @@ import pytest
 
 from raftkv.cli.main import run
 from raftkv.lab.cluster.ports import hold_ports, port_of
+from tests.server import etcd_process
 
-START_TIMEOUT_S = 30.0
 PATIENCE_S = 60.0
 """Timeout of commands. The default of 5 s is too short on a busy host."""
 
@@ -72,37 +72,12 @@ def raftkv(monkeypatch: pytest.MonkeyPatch, capfdbinary: pytest.CaptureFixture[b
     return call
 
 
-def start_etcd(directory: Path, client: int, peer: int) -> tuple[Etcd, subprocess.Popen[bytes]]:
-    urls = {"client": f"http://127.0.0.1:{client}", "peer": f"http://127.0.0.1:{peer}"}
-    arguments = ["etcd", "--name", "oracle", "--data-dir", str(directory), "--log-level", "error"]
-    for kind, url in urls.items():
-        arguments += [f"--listen-{kind}-urls", url]
-    arguments += ["--advertise-client-urls", urls["client"], "--initial-advertise-peer-urls", urls["peer"]]
-    arguments += ["--initial-cluster", f"oracle={urls['peer']}"]
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD_")}
-    process = subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment)
-    endpoint = f"127.0.0.1:{client}"
-    ready = etcdctl("--endpoints", endpoint, f"--command-timeout={START_TIMEOUT_S:.0f}s", "get", "ready")
-    if ready.code != 0:
-        process.kill()
-        process.wait()
-        pytest.fail(f"etcd did not start: {ready.err.decode()}")
-    return Etcd(endpoint, process.pid), process
-
-
 @contextmanager
 def running_etcd(directory: Path) -> Iterator[Etcd]:
-    for program in ("etcd", "etcdctl"):
-        if shutil.which(program) is None:
-            pytest.skip(f"{program} is not installed: nothing to compare with")
-    with ExitStack() as ports:
-        holders = [ports.enter_context(holder) for holder in hold_ports(2)]
-        server, process = start_etcd(directory, *map(port_of, holders))
-        try:
-            yield server
-        finally:
-            process.kill()
-            process.wait()
+    if shutil.which("etcdctl") is None:
+        pytest.skip("etcdctl is not installed: nothing to compare with")
+    with etcd_process.running_etcd(directory) as server:
+        yield Etcd(*server)
 
 
 @pytest.fixture(scope="session")

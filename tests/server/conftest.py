@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -75,8 +74,6 @@ def node(request: pytest.FixtureRequest, nodes: dict[str, Api]) -> Api:
 @pytest.fixture(scope="package")
 def etcd_endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """A real etcd of one node. It runs as long as the cluster, so that both have the same compactions."""
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed: nothing to compare with")
     with etcd_in(tmp_path_factory.mktemp("etcd")) as endpoint:
         yield endpoint
 

@@ -4,9 +4,7 @@ ids.
 
 from __future__ import annotations
 
-import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -16,8 +14,9 @@ import pytest
 from google.protobuf.message import Message
 
 from raftkv.pb import rpc_pb2
+from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, servers_in
+from tests.server.process import servers_in
 from tests.server.test_etcdctl import etcdctl
 
 SERVICE = "etcdserverpb.Cluster"
@@ -55,36 +54,12 @@ class Store:
 
 
 @contextmanager
-def own_etcd(servers: Servers, directory: Path) -> Iterator[str]:
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed: nothing to compare with")
-    client, peer = servers.ports(2)
-    flags = {
-        "name": "default",
-        "data-dir": str(directory / "etcd"),
-        "listen-client-urls": f"http://127.0.0.1:{client}",
-        "advertise-client-urls": f"http://127.0.0.1:{client}",
-        "listen-peer-urls": f"http://127.0.0.1:{peer}",
-        "initial-advertise-peer-urls": PEER_URL,
-        "initial-cluster": f"default={PEER_URL}",
-        "log-level": "error",
-    }
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
-    command = ["etcd", *(f"--{name}={value}" for name, value in flags.items())]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment) as process:
-        try:
-            yield f"127.0.0.1:{client}"
-        finally:
-            process.kill()
-
-
-@contextmanager
 def stores_in(directory: Path) -> Iterator[tuple[Store, Store]]:
     """Start raftkv and etcd."""
     with ExitStack() as stack:
         servers = stack.enter_context(servers_in(directory))
         ours = servers.start().ready()
-        theirs = stack.enter_context(own_etcd(servers, directory))
+        theirs = stack.enter_context(etcd_in(directory / "etcd", name="default", initial_advertise_peer_urls=PEER_URL))
         apis = [Api(ours.endpoint), Api(theirs)]
         for api in apis:
             stack.callback(api.close)
