@@ -140,6 +140,14 @@ class AuthRecord(_message.Message):
     since: int
     def __init__(self, is_on: _Optional[bool] = ..., revision: _Optional[int] = ..., since: _Optional[int] = ...) -> None: ...
 
+class EtcdLease(_message.Message):
+    __slots__ = ("ID", "TTL")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    TTL_FIELD_NUMBER: _ClassVar[int]
+    ID: int
+    TTL: int
+    def __init__(self, ID: _Optional[int] = ..., TTL: _Optional[int] = ...) -> None: ...
+
 class UserRecord(_message.Message):
     __slots__ = ("password", "is_without_password", "roles", "since")
     PASSWORD_FIELD_NUMBER: _ClassVar[int]

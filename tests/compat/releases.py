@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import zipfile
+from pathlib import Path
 
 from tests.compat.packages import HOME, Package, once
 
@@ -20,7 +21,12 @@ DISTRIBUTIONS = {
 
 
 def use(version: str) -> None:
-    """Use `etcd`, `etcdctl` and `etcdutl` of this release in this process and in all processes that it starts.
+    """Use the programs of this release in this process and in all processes that it starts."""
+    os.environ["PATH"] = f"{programs_of(version)}{os.pathsep}{os.environ['PATH']}"
+
+
+def programs_of(version: str) -> Path:
+    """Return a directory with `etcd`, `etcdctl` and `etcdutl` of this release.
 
     Raises:
         FetchError: the release cannot be downloaded.
@@ -35,4 +41,4 @@ def use(version: str) -> None:
                 (folder / name).chmod(0o755)
 
     once(folder, package, make)
-    os.environ["PATH"] = f"{folder}{os.pathsep}{os.environ['PATH']}"
+    return folder

@@ -1,6 +1,6 @@
 """`raftkv snapshot save|status|restore`: creates, checks and restores snapshot files.
 
-Their format (`raftkv.state.machine.export`) is not etcd's, so neither program can restore a snapshot of the other.
+`status` and `restore` read both raftkv's format (`raftkv.state.machine.export`) and etcd's.
 """
 
 from __future__ import annotations
@@ -202,7 +202,7 @@ def restore(
     bump_revision: int,
     mark_compacted: bool,
 ) -> None:
-    """Restore the snapshot FILE into the data directory of one member of a new cluster.
+    """Restore FILE, a snapshot of raftkv or etcd, into the data directory of one member of a new cluster.
 
     Run this once for each member, with the same FILE and --initial-cluster, and start each with the flags of its
     restore. Keys, history and revision come from the snapshot; members, alarms and cluster ID are new.
@@ -252,7 +252,6 @@ def status(settings: Settings, arguments: tuple[str, ...]) -> None:
 
     from raftkv.cli.printers import SavedSnapshot, printer
     from raftkv.state.machine.restoring import snapshot_status
-    from raftkv.version import etcd_storage_version
 
     show = printer(settings, "snapshot_status")
     found = snapshot_status(path)
@@ -263,7 +262,7 @@ def status(settings: Settings, arguments: tuple[str, ...]) -> None:
             revision=summary.revision,
             keys=summary.keys,
             size=found.size,
-            version=etcd_storage_version(found.cluster_version),
+            version=found.version,
         )
     )
 

@@ -2,6 +2,8 @@
 
     scrypt$16384$8$1$<salt>$<key>        both in base64
 
+Users from a snapshot of etcd keep their bcrypt hashes until they get a new password.
+
 One hash takes about 50 ms of CPU time and 16 MiB of memory. A node computes password hashes on a few separate threads.
 """
 
@@ -16,6 +18,8 @@ from typing import Final
 SALT_BYTES: Final = 16
 _COST, _BLOCK, _LANES, _KEY_BYTES = 16384, 8, 1, 32
 _MEMORY_BYTES_MAX: Final = 256 << 20
+_BCRYPT_BYTES_MAX: Final = 72
+"""etcd ignores the rest of a password, whereas the library refuses it."""
 
 NOBODYS: Final = f"scrypt${_COST}${_BLOCK}${_LANES}${b64encode(bytes(SALT_BYTES)).decode()}$"
 """Hash that no password matches. Checking it for an unknown user hides from response times which users exist."""
@@ -30,11 +34,19 @@ def hashed(password: str, *, salt: bytes) -> str:
 def is_right(password: str, kept: str) -> bool:
     """Return whether a stored hash was computed from this password. An invalid hash matches no password."""
     try:
+        if kept.startswith("$2"):
+            return _is_right_for_bcrypt(password, kept)
         kind, cost, block, lanes, salt, key = kept.split("$")
         derived = _derived(password, b64decode(salt), int(cost), int(block), int(lanes))
         return hmac.compare_digest(derived, b64decode(key)) and kind == "scrypt"
     except (ValueError, binascii.Error):
         return False
+
+
+def _is_right_for_bcrypt(password: str, kept: str) -> bool:
+    import bcrypt
+
+    return bcrypt.checkpw(password.encode()[:_BCRYPT_BYTES_MAX], kept.encode())
 
 
 def _derived(password: str, salt: bytes, cost: int, block: int, lanes: int) -> bytes:

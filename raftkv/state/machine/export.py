@@ -19,6 +19,7 @@ from typing import BinaryIO
 
 from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError
+from raftkv.state.machine import bbolt_file
 
 CHUNK_BYTES = 256 * 1024
 DIGEST_BYTES = hashlib.sha256().digest_size
@@ -26,10 +27,9 @@ DIGEST_BYTES = hashlib.sha256().digest_size
 _MAGIC = b"RKVEXPT1"
 _TRAILER = struct.Struct(">8sQ")
 _BLOCK_BYTES = 512
-_BBOLT_MAGIC = struct.pack("<I", 0xED0CDAED)
-_BBOLT_MAGIC_AT = 16
 _LMDB_MAGIC = struct.pack("<I", 0xBEEFC0DE)
-_LMDB_MAGIC_AT = 16
+_MAGIC_AT = 16
+"""Offset of the magic number in the files of both LMDB and bbolt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +39,7 @@ class Export:
     path: Path
     data_bytes: int
     is_sealed: bool
+    is_of_etcd: bool = False
 
 
 def exported_bytes(sealed_bytes: int) -> int:
@@ -89,19 +90,17 @@ def read_export(path: Path, *, skip_hash_check: bool = False) -> Export:
         StorageError: the file cannot be read.
     """
     with disk_errors(f"cannot open {path}"), path.open("rb") as file:
-        head = file.read(_BBOLT_MAGIC_AT + len(_BBOLT_MAGIC))
+        magic = file.read(_MAGIC_AT + len(_LMDB_MAGIC))[_MAGIC_AT:]
         size = file.seek(0, 2)
-        if head[_BBOLT_MAGIC_AT:] == _BBOLT_MAGIC:
-            raise CorruptionError(
-                f"{path} is a file of etcd's, which raftkv does not read: copy the running etcd with raftkv migrate etcd://HOST:PORT"
-            )
-        if head[_LMDB_MAGIC_AT:] != _LMDB_MAGIC:
-            raise CorruptionError(f"{path} is not a raftkv snapshot")
+        if magic not in (_LMDB_MAGIC, bbolt_file.MAGIC):
+            raise CorruptionError(f"{path} is not a raftkv snapshot, nor one of etcd")
         has_digest = size % _BLOCK_BYTES == DIGEST_BYTES
         if not skip_hash_check:
             if not has_digest:
                 raise CorruptionError(f"{path}: snapshot missing hash but --skip-hash-check=false: it is truncated")
             _check_digest(file, path, size - DIGEST_BYTES)
+        if magic == bbolt_file.MAGIC:
+            return Export(path, size, is_sealed=False, is_of_etcd=True)
         return _found(file, path, size - (DIGEST_BYTES if has_digest else 0), size)
 
 

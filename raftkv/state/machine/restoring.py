@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import secrets
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import CorruptionError
 from raftkv.state.machine import records
 from raftkv.state.machine.config import Bootstrap, StoreLimits
+from raftkv.state.machine.etcd_snapshot import convert_etcd_snapshot
 from raftkv.state.machine.export import CHUNK_BYTES, read_export
 from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.snapshot import read_seal
@@ -21,6 +23,7 @@ from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.offline_summary import Summary, summarize
 from raftkv.state.mvcc.store import Store
+from raftkv.version import etcd_storage_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,21 +33,27 @@ class SnapshotStatus:
     summary: Summary
     size: int
     """Size of the snapshot file, in bytes, without the digest at its end."""
-    cluster_version: int
+    version: str
+    """The version of etcd's API that all members supported, such as `3.7.0`."""
 
 
 def snapshot_status(path: Path) -> SnapshotStatus:
-    """Check a saved snapshot, and return its content.
+    """Check a saved snapshot, and return its content. One of etcd is converted in a temporary directory for this.
 
     Raises:
         CorruptionError: the file is truncated, altered, or not a snapshot of raftkv.
         StorageError: the file cannot be read.
     """
-    read_export(path)
+    is_of_etcd = read_export(path).is_of_etcd
     with disk_errors(f"cannot read {path}"):
+        size = path.stat().st_size // 512 * 512
+        if is_of_etcd:
+            with tempfile.TemporaryDirectory(prefix="raftkv-status-") as state:
+                version = convert_etcd_snapshot(path, Path(state))
+                return SnapshotStatus(summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY), size, version)
         check_state(path)
         summary = summarize(path, meta_key=records.VERSION_KEY)
-        return SnapshotStatus(summary, path.stat().st_size // 512 * 512, records.version_in(summary.meta))
+        return SnapshotStatus(summary, size, etcd_storage_version(records.version_in(summary.meta)))
 
 
 def copy_state(path: Path, state: Path, *, skip_hash_check: bool) -> bool:
@@ -59,6 +68,9 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool) -> bool:
         DiskFullError, StorageError
     """
     export = read_export(path, skip_hash_check=skip_hash_check)
+    if export.is_of_etcd:
+        convert_etcd_snapshot(path, state)
+        return True
     if not export.is_sealed and not skip_hash_check:
         raise CorruptionError(f"{path} is not a raftkv snapshot, or is truncated")
     data = state / DATA_FILE

@@ -89,8 +89,7 @@ def change_users(store: Store, table: UserTable, tokens: Tokens, change: store_p
     after = changed(table, change)
     if after is table:
         return table
-    head = store_pb2.AuthRecord(is_on=after.is_on, revision=after.revision, since=after.since)
-    meta.put(store, _AUTH_KEY, head.SerializeToString(deterministic=True))
+    _write_head(store, after)
     names = names_in(change)
     concerns_all_users = change.HasField("role_delete")
     _write_changed(
@@ -107,6 +106,13 @@ def change_users(store: Store, table: UserTable, tokens: Tokens, change: store_p
     return after
 
 
+def write_users(store: Store, table: UserTable) -> None:
+    """Write all users and roles to a store that has none."""
+    _write_head(store, table)
+    _write_changed(store, _USER_PREFIX, {}, table.users, table.users, _encoded_user)
+    _write_changed(store, _ROLE_PREFIX, {}, table.roles, table.roles, _encoded_role)
+
+
 def sign_in(store: Store, table: UserTable, tokens: Tokens, request: store_pb2.SignIn) -> rpc_pb2.AuthenticateResponse:
     """Store the token of a new login, unless the password has changed since it was checked.
 
@@ -121,6 +127,11 @@ def sign_in(store: Store, table: UserTable, tokens: Tokens, request: store_pb2.S
     now_ms = store.leases.clock_ms
     tokens.add(request.digest, Caller(request.user, table.revision), ttl_ms=request.ttl_ms, now_ms=now_ms)
     return rpc_pb2.AuthenticateResponse(header=rpc_pb2.ResponseHeader(revision=store.revision))
+
+
+def _write_head(store: Store, table: UserTable) -> None:
+    head = store_pb2.AuthRecord(is_on=table.is_on, revision=table.revision, since=table.since)
+    meta.put(store, _AUTH_KEY, head.SerializeToString(deterministic=True))
 
 
 def _all(store: Store, prefix: bytes, decoded: Callable[[bytes], T]) -> dict[str, T]:

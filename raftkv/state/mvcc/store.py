@@ -18,6 +18,7 @@ from zlib import crc32
 import lmdb
 
 from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
+from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.creation_order import CreationOrders
@@ -578,6 +579,35 @@ class Store:
         assert self.compact_revision < revision <= self.revision, f"compact {revision} of {self.revision}"
         self.compact_revision = revision
         self.dirty = True
+
+    def add_history(self, change: KeyValue, sub: int) -> int:
+        """Store a change that another store has made, with its revisions and its version, which is 0 for a deletion.
+        Returns the key's former lease.
+
+        Changes must come in order, before any read. The caller sets `revision` at the end.
+        """
+        self.begin()
+        key, main, create, version = change.key, change.mod_revision, change.create_revision, change.version
+        if len(key) > KEY_BYTES_MAX and self.long_keys is None:
+            self._make_place_for_long_keys()
+        index, place = self.place_of(key)
+        former = 0
+        if index.seek(place):
+            former = self._last_lease_of(key)
+        elif index is not self._index:
+            self._set_hash += self._long.enter(key)
+        if former != change.lease:
+            self._move_to_lease(key, former, change.lease)
+        if version:
+            stored = encode_key_value(key, create, main, version, change.value, change.lease)
+        else:
+            (stored,) = encode_tombstones([key], main)
+        is_new = self._put_value(_pack_revision(main, sub), stored, append=True)
+        assert is_new, f"revision {main}.{sub} is stored already, or a later one"
+        packed = _pack_version(main, sub, create, version, change.lease, crc32(stored))
+        index.put(place, packed)
+        self._set_hash += crc32(place + packed, index.salt)
+        return former
 
     def skip_to(self, revision: int) -> None:
         """Set a higher revision, and treat all revisions before it as compacted."""

@@ -265,20 +265,6 @@ def test_restoring_an_altered_snapshot_is_refused(small: Path, tmp_path: Path) -
         assert isinstance(refused(path, tmp_path), CorruptionError), at
 
 
-def test_restoring_a_snapshot_of_etcd_is_refused_by_name(small: Path, tmp_path: Path, etcd: Api) -> None:
-    path = tmp_path / "etcd.db"
-    assert raftkv("--endpoints", etcd.endpoint, "snapshot", "save", str(path)).returncode == 0, (
-        "its digest is like ours"
-    )
-
-    error = refused(path, tmp_path)
-
-    assert "etcd" in str(error)
-    done = raftkv("snapshot", "status", str(path))
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "is a file of etcd's" in done.stderr
-
-
 def test_restoring_a_file_that_is_no_snapshot_is_refused(tmp_path: Path) -> None:
     for content in (b"", b"hello" * 1000, os.urandom(512) + bytes(32)):
         path = tmp_path / "any"

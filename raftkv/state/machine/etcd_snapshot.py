@@ -1,0 +1,176 @@
+"""Converts a snapshot file of etcd 3.4 to 3.7 into a state of raftkv, with the same revisions and history.
+
+    bucket       key                                    value
+    key          main 8 │ "_" │ sub 8 │ "t" if deleted    KeyValue
+    meta         scheduledCompactRev, finishedCompactRev  a revision, as in the bucket `key`
+    lease        ID                                       EtcdLease
+    auth         authEnabled, authRevision                one byte; eight bytes
+    authUsers    name                                     User, with a bcrypt hash
+    authRoles    name                                     Role
+
+Members and alarms are left out, as in every restore. The result depends only on the file, so that members which are
+restored separately have equal states.
+
+Source: etcd's server/storage/schema, and `restore` in server/storage/mvcc/kvstore.go.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from raftkv.disk import disk_errors
+from raftkv.lineage import Lineage, Term
+from raftkv.pb import auth_pb2, mvcc_pb2, rpc_pb2, store_pb2
+from raftkv.raft.types import Membership, SnapshotMeta
+from raftkv.state.auth.changes import NAME_BYTES_MAX
+from raftkv.state.auth.users import Permission, Role, User, UserTable
+from raftkv.state.lease.commands import grant
+from raftkv.state.lease.validate import TTL_MAX_S
+from raftkv.state.machine import records
+from raftkv.state.machine.bbolt_file import BboltFile
+from raftkv.state.machine.config import Bootstrap, StoreLimits
+from raftkv.state.machine.users import write_users
+from raftkv.state.mvcc.environment import lmdb_errors
+from raftkv.state.mvcc.schema import NEVER_COMPACTED
+from raftkv.state.mvcc.store import Store
+from raftkv.version import ONE_HISTORY
+
+_REVISION = struct.Struct(">qcq")
+_TOMBSTONE: Final = b"t"
+_LIMITS: Final = StoreLimits()
+
+
+def convert_etcd_snapshot(path: Path, state: Path) -> str:
+    """Write the data of etcd's file `path` to the empty directory `state`. Returns etcd's version, such as `3.5.0`.
+
+    The state has no members until `restoring.make_new_cluster` adds them.
+
+    Raises:
+        CorruptionError: the file is damaged or truncated, or was not written by etcd.
+        DiskFullError, StorageError
+    """
+    with disk_errors(f"cannot convert {path} in {state}"), lmdb_errors("convert", state), path.open("rb") as file:
+        etcd = BboltFile(file, path)
+        if not (etcd.has(b"key") and etcd.has(b"meta")):
+            raise etcd.damaged("it lacks the buckets of etcd")
+        identity = int.from_bytes(hashlib.file_digest(file, "sha256").digest()[:8], "big") or 1
+        store = Store(state, map_bytes=_LIMITS.map_bytes + 2 * path.stat().st_size)
+        try:
+            _copy_leases(etcd, store)
+            _copy_history(etcd, store)
+            write_users(store, _users_of(etcd))
+            records.write_new(store, _first_records(identity))
+            store.commit()
+            return (etcd.get(b"cluster", b"clusterVersion") or b"").decode()
+        except (DecodeError, UnicodeDecodeError, struct.error) as error:
+            raise etcd.damaged(f"a record cannot be decoded: {error}") from error
+        finally:
+            store.close()
+
+
+def _first_records(identity: int) -> records.Records:
+    """Return records in which all data is the effect of log entry 1. No log has this entry, so members that join later
+    get a snapshot.
+    """
+    membership = Membership(voters=frozenset({identity}))
+    first = records.first(Bootstrap(cluster_id=identity, members=[], membership=membership))
+    first.applied = SnapshotMeta(1, 1, membership)
+    first.lineage, first.write_index = Lineage((Term(1, 1, identity),)), 1
+    first.cluster_version = ONE_HISTORY
+    return first
+
+
+def _committing(store: Store, found: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield records for the store, and commit it in between, which bounds the changed pages in memory."""
+    count = size = 0
+    for key, value in found:
+        yield key, value
+        count, size = count + 1, size + len(value)
+        if count >= _LIMITS.commit_operations or size >= _LIMITS.commit_bytes:
+            store.commit()
+            store.environment.grow_if_half_full()
+            count = size = 0
+
+
+def _copy_leases(etcd: BboltFile, store: Store) -> None:
+    """Grant all leases with their full TTL, so that their owners have time to find the new cluster."""
+    for _, value in _committing(store, etcd.records(b"lease")):
+        lease = store_pb2.EtcdLease.FromString(value)
+        if not lease.ID or not 0 < lease.TTL <= TTL_MAX_S or store.leases.exists(lease.ID):
+            raise etcd.damaged(f"the lease {lease.ID:x} is invalid")
+        grant(store, rpc_pb2.LeaseGrantRequest(ID=lease.ID, TTL=lease.TTL))
+
+
+def _copy_history(etcd: BboltFile, store: Store) -> None:
+    keys_of_ended_leases = Counter[int]()
+    previous = (1, 0)
+    for name, value in _committing(store, etcd.records(b"key")):
+        main, sub = revision = _revision_in(etcd, name.removesuffix(_TOMBSTONE) if len(name) > _REVISION.size else name)
+        if revision <= previous:
+            raise etcd.damaged(f"revision {main}.{sub} is out of order")
+        previous = revision
+        if not value:
+            continue  # `etcdutl snapshot restore --bump-revision` stores the new revision without a key.
+        change = _change_in(etcd, main, value, is_deletion=len(name) > _REVISION.size)
+        former = store.add_history(change, sub)
+        for lease, step in ((change.lease, 1), (former, -1)):
+            if lease and not store.leases.exists(lease):
+                keys_of_ended_leases[lease] += step
+                if not keys_of_ended_leases[lease]:
+                    del keys_of_ended_leases[lease]
+    # etcd keeps a key whose lease is missing for ever. Here, every key needs its lease.
+    for lease in sorted(keys_of_ended_leases):
+        grant(store, rpc_pb2.LeaseGrantRequest(ID=lease, TTL=TTL_MAX_S))
+    # A compaction takes effect when it is scheduled, and can have removed the last revision.
+    stored = (etcd.get(b"meta", name) for name in (b"scheduledCompactRev", b"finishedCompactRev"))
+    compacted = max((_revision_in(etcd, one)[0] for one in stored if one), default=NEVER_COMPACTED)
+    store.revision = max(previous[0], compacted)
+    if compacted > NEVER_COMPACTED:
+        store.compact_to(compacted)
+
+
+def _revision_in(etcd: BboltFile, data: bytes) -> tuple[int, int]:
+    main, separator, sub = _REVISION.unpack(data)
+    if separator != b"_" or sub < 0:
+        raise etcd.damaged(f"{data.hex()} is no revision")
+    return main, sub
+
+
+def _change_in(etcd: BboltFile, main: int, value: bytes, *, is_deletion: bool) -> mvcc_pb2.KeyValue:
+    found = mvcc_pb2.KeyValue.FromString(value)
+    is_put = found.mod_revision == main and found.version > 0 and 0 < found.create_revision <= main
+    if not found.key or not (is_deletion or is_put):
+        raise etcd.damaged(f"a change of revision {main} is invalid")
+    return mvcc_pb2.KeyValue(key=found.key, mod_revision=main) if is_deletion else found
+
+
+def _users_of(etcd: BboltFile) -> UserTable:
+    """Return the users and roles. Signed tokens from before their last change are invalid, as in etcd."""
+    (revision,) = struct.unpack(">Q", etcd.get(b"auth", b"authRevision") or struct.pack(">Q", 1))
+    users, roles = {}, {}
+    for name, value in etcd.records(b"authUsers"):
+        user = auth_pb2.User.FromString(value)
+        users[_name_in(etcd, name)] = User(
+            password=user.password.decode(),
+            is_without_password=user.options.no_password,
+            roles=tuple(sorted(user.roles)),
+            since=revision,
+        )
+    for name, value in etcd.records(b"authRoles"):
+        granted = auth_pb2.Role.FromString(value).keyPermission
+        roles[_name_in(etcd, name)] = Role(tuple(sorted(Permission(p.key, p.range_end, p.permType) for p in granted)))
+    is_on = etcd.get(b"auth", b"authEnabled") == b"\x01"
+    return UserTable(is_on=is_on, revision=revision, since=revision, users=users, roles=roles)
+
+
+def _name_in(etcd: BboltFile, name: bytes) -> str:
+    if len(name) > NAME_BYTES_MAX:
+        raise etcd.damaged(f"the name of a user or role has {len(name)} bytes; allowed: up to {NAME_BYTES_MAX}")
+    return name.decode()
