@@ -49,7 +49,7 @@ def _namespace(stack: ExitStack) -> int:
     stack.callback(holder.kill)
     ours = os.readlink("/proc/self/ns/net")
     link = Path(f"/proc/{holder.pid}/ns/net")
-    wait_for("network namespace", lambda: os.readlink(link) != ours)
+    wait_for(lambda: os.readlink(link) != ours, "a network namespace")
     return holder.pid
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import yaml
 
 import raftkv
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 MANIFEST = Path(__file__).parent.parent / "cluster/kubernetes/raftkv.yaml"
 PODS = 5
@@ -75,11 +75,11 @@ def scale(pods: Pods) -> None:
         shutil.rmtree(pods.volume(0))
         old = {member.id for member in client.members()}
         pods.start(0)
-        wait_until(lambda: {member.id for member in client.members()} != old and len(voters(client)) == 3)
+        wait_for(lambda: {member.id for member in client.members()} != old and len(voters(client)) == 3)
 
         pods.start(3, 4)
 
-        wait_until(lambda: voters(client) == [f"raftkv-{number}" for number in range(PODS)])
+        wait_for(lambda: voters(client) == [f"raftkv-{number}" for number in range(PODS)])
         pods.stop(0, 1)
         assert client.get("k").text == "v"
 

@@ -43,13 +43,14 @@ async def eventually(condition: Callable[[], object], timeout_s: float = WAIT_S)
             await asyncio.sleep(0.005)
 
 
-def wait_for(what: str, condition: Callable[[], object], *, timeout_s: float = PROGRAM_S) -> None:
+def wait_for(condition: Callable[[], object], what: str = "the condition", *, timeout_s: float = PROGRAM_S) -> None:
     """Wait until the condition holds. Raises TimeoutError."""
-    end = time.monotonic() + timeout_s
+    start = time.monotonic()
     while not condition():
-        if time.monotonic() > end:
-            raise TimeoutError(f"no {what} within {timeout_s:g} s")
-        time.sleep(0.1)
+        waited_s = time.monotonic() - start
+        if waited_s > timeout_s:
+            raise TimeoutError(f"waited {timeout_s:g} s for {what}")
+        time.sleep(0.01 if waited_s < 5 else 0.1)
 
 
 def moved_clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:

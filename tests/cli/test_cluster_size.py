@@ -12,7 +12,8 @@ import pytest
 import raftkv
 from tests.cli.conftest import Command
 from tests.cli.serve.test_join import start
-from tests.server.process import Servers, servers_in, wait_until
+from tests.server.process import Servers, servers_in
+from tests.support import wait_for
 
 
 @pytest.fixture
@@ -24,15 +25,15 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
 def test_a_spare_becomes_a_voter_when_the_cluster_is_to_have_one_more(servers: Servers, raftkv: Command) -> None:
     first = start(servers, "n1", "--voters", "1").ready()
     size = ("--endpoints", first.endpoint, "cluster-size")
-    wait_until(lambda: raftkv(*size).out.startswith(b"1 member votes"))
+    wait_for(lambda: raftkv(*size).out.startswith(b"1 member votes"))
     second = start(servers, "n2", "--join", first.endpoint).ready()
-    wait_until(lambda: spares(first.endpoint) == ["n2"])
-    wait_until(lambda: is_ready(second.endpoint))  # Kubernetes would wait for it forever.
+    wait_for(lambda: spares(first.endpoint) == ["n2"])
+    wait_for(lambda: is_ready(second.endpoint))  # Kubernetes would wait for it forever.
 
     changed = raftkv(*size, "2", "--replace-after", "0", "-w", "json")
 
     assert json.loads(changed.out) == {"voters": 2, "replace_after_s": 0}
-    wait_until(lambda: not spares(first.endpoint))
+    wait_for(lambda: not spares(first.endpoint))
 
 
 def spares(endpoint: str) -> list[str]:

@@ -27,8 +27,8 @@ from raftkv.errors import Compacted, DeadlineExceeded, Unavailable
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CertificateFiles
 from tests.cli.conftest import Command, Etcd, etcdctl, running_etcd
-from tests.server.process import Serving, servers_in, wait_until
-from tests.support import free_port
+from tests.server.process import Serving, servers_in
+from tests.support import free_port, wait_for
 
 WAIT_S = 60.0
 REQUEST_BYTES = 100_000
@@ -262,7 +262,7 @@ def test_migrate_copies_from_an_etcd_with_a_certificate_of_its_own(
     with subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as etcd:
         try:
             certificate = tmp_path / "pantry/fixtures/client/cert.pem"
-            wait_until(lambda: certificate.exists() and b"-----END" in certificate.read_bytes())
+            wait_for(lambda: certificate.exists() and b"-----END" in certificate.read_bytes())
             there = (
                 "--endpoints",
                 url,

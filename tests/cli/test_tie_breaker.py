@@ -36,11 +36,11 @@ def test_a_record_is_set_read_by_all_members_and_removed(pair: LocalCluster, raf
         state: dict[str, object] = json.loads(raftkv(*at, "show", "-w", "json").out)
         return state
 
-    wait_for("record that both members read", lambda: shown()["successors"] == ["n1", "n2"])
+    wait_for(lambda: shown()["successors"] == ["n1", "n2"], "record that both members read")
     assert (shown()["address"], shown()["troubles"]) == (f"file://{tmp_path}", {})
 
     assert raftkv(*at, "remove").code == 0
-    wait_for("cluster without a record", lambda: shown()["address"] == "")
+    wait_for(lambda: shown()["address"] == "", "cluster without a record")
 
 
 @pytest.mark.long
@@ -63,8 +63,8 @@ def test_a_record_that_another_voter_cannot_read_does_not_replace_the_present_on
             members = raftkv(*at[:2], "member", "list").out
             return members.count(b"started, n") == members.count(b"false") == 2
 
-        wait_for("voters", are_voters)
-        wait_for("record", lambda: raftkv(*at, "set", f"file://{tmp_path}").code == 0)
+        wait_for(are_voters, "voters")
+        wait_for(lambda: raftkv(*at, "set", f"file://{tmp_path}").code == 0, "record")
 
         done = raftkv(*at, "set", "file:///proc/self/cwd/ties")
 
@@ -96,11 +96,11 @@ def test_doctor_and_show_say_why_the_flag_has_no_effect_until_the_record_can_be_
         def shown() -> str:
             return raftkv(*at, "tie-breaker", "show").out.decode()
 
-        wait_for("reason", lambda: shown() == f"{reason}No such file or directory\n")
+        wait_for(lambda: shown() == f"{reason}No such file or directory\n", "reason")
         assert reason in raftkv(*at, "doctor").out.decode()
 
         (tmp_path / "missing").mkdir()
-        wait_for("record", lambda: shown().startswith(f"{address}\n"))
+        wait_for(lambda: shown().startswith(f"{address}\n"), "record")
         assert reason not in raftkv(*at, "doctor").out.decode()
 
 

@@ -10,8 +10,9 @@ import uuid
 import pytest
 
 import raftkv
-from tests.client.test_lease import TTL_S, revoke, wait_for_count, wait_until
+from tests.client.test_lease import TTL_S, revoke, wait_for_count
 from tests.client.test_lock import etcdctl, in_vain
+from tests.support import wait_for
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
 WAIT_S = 30.0
@@ -55,7 +56,7 @@ def test_the_next_candidate_wins_when_the_leader_resigns(kv: raftkv.Client, name
     with kv.election(name) as first:
         first.campaign("first")
         candidate.start()
-        wait_until(lambda: kv.count(prefix=f"{name}/") == 2, "it does not stand")
+        wait_for(lambda: kv.count(prefix=f"{name}/") == 2, "it does not stand")
         assert tokens == []
         with pytest.raises(raftkv.DeadlineExceeded, match="not elected"):
             in_vain(lambda wait_s: kv.election(name).campaign("third", timeout=wait_s))
@@ -72,7 +73,7 @@ def test_a_leader_is_notified_when_its_lease_is_lost(kv: raftkv.Client, endpoint
     revoke(endpoint, int(election.key.rpartition(b"/")[2], 16))
 
     assert election.lost.wait(WAIT_S)
-    wait_until(lambda: told == [election], "nobody was told")
+    wait_for(lambda: told == [election], "nobody was told")
     with pytest.raises(raftkv.LeaseLost):
         election.proclaim("still me")
     assert not kv.txn().when(election.fence).commit().succeeded
@@ -119,7 +120,7 @@ async def test_the_async_client_supports_elections(endpoint: str, name: str) -> 
 
 def test_elections_work_together_with_etcdctl(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with etcdctl(endpoint, "elect", name, "theirs") as theirs:
-        wait_until(lambda: kv.count(prefix=f"{name}/") == 1, "etcdctl does not lead")
+        wait_for(lambda: kv.count(prefix=f"{name}/") == 1, "etcdctl does not lead")
         with kv.election(name) as ours:
             leader = ours.leader()
             assert leader is not None

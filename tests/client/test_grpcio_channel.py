@@ -110,7 +110,7 @@ def test_closing_the_client_ends_its_threads_but_not_the_channel(channel: grpc.C
     with raftkv.connect(channels=channel) as kv, kv.lock("grpcio/lock"):
         kv.put("grpcio/kept", "1")
 
-    wait_for("end of the threads", lambda: set(threading.enumerate()) <= before)
+    wait_for(lambda: set(threading.enumerate()) <= before, "end of the threads")
     with raftkv.connect(channels=channel) as kv:
         assert kv.require("grpcio/kept").text == "1"
 

@@ -20,17 +20,11 @@ from raftkv.pb import rpc_pb2
 from tests.client.lease_failovers import live_through_kills
 from tests.server.grpc_api import Api
 from tests.server.process import servers_in
+from tests.support import wait_for
 
 WAIT_S = 30.0
 TTL_S = 4
 """Renewed after a third of it, so the owner can be suspended for the rest."""
-
-
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.01)
 
 
 async def wait_for_count(kv: raftkv.AsyncClient, prefix: str, count: int) -> None:
@@ -60,7 +54,7 @@ def test_a_lease_is_renewed_and_deletes_its_keys_at_the_end(endpoint: str) -> No
             assert lease.id in kv.leases()
             assert kv.txn().when(kv["lease/a"].lease == lease).commit().succeeded
             assert 0 < lease.remaining() <= lease.ttl
-            wait_until(is_renewed(lease.remaining), "it was not renewed")
+            wait_for(is_renewed(lease.remaining), "it was not renewed")
             assert not lease.lost.is_set()
 
         assert lease.lost.is_set()
@@ -116,7 +110,7 @@ def test_a_lease_continues_after_its_server_restarted(tmp_path: Path) -> None:
             kv.put("lease/restarted", "", lease=lease)
             server.stop()
             server = servers.start(*flags).ready()
-            wait_until(is_renewed(lease.remaining), "it was not renewed")
+            wait_for(is_renewed(lease.remaining), "it was not renewed")
             assert kv.get("lease/restarted") is not None
 
 

@@ -19,9 +19,9 @@ import pytest
 
 import raftkv
 from tests.client.fakes import own_transport_only
-from tests.client.test_lease import TTL_S, revoke, wait_for_count, wait_until
+from tests.client.test_lease import TTL_S, revoke, wait_for_count
 from tests.docs.page import ROOT, Page
-from tests.support import MAY_FORK
+from tests.support import MAY_FORK, wait_for
 
 pytestmark = pytest.mark.usefixtures("transport", "patient_leaving")
 WAIT_S = 30.0
@@ -70,7 +70,7 @@ def test_a_lock_is_acquired_in_order_of_the_requests(kv: raftkv.Client, name: st
     with kv.lock(name):
         for number, thread in enumerate(threads):
             thread.start()
-            wait_until(lambda at=number: queued(kv, name) == at + 2, "it did not queue up")  # type: ignore[misc]
+            wait_for(lambda at=number: queued(kv, name) == at + 2, "it did not queue up")  # type: ignore[misc]
         assert order == []
     for thread in threads:
         thread.join(WAIT_S)
@@ -133,7 +133,7 @@ def test_a_with_block_raises_if_its_lock_was_lost(kv: raftkv.Client, endpoint: s
 
     with pytest.raises(raftkv.LeaseLost):
         lose()
-    wait_until(lambda: told, "nobody was told")
+    wait_for(lambda: told, "nobody was told")
 
 
 def test_a_waiting_client_that_loses_its_lease_never_gets_the_lock(kv: raftkv.Client, endpoint: str, name: str) -> None:
@@ -148,7 +148,7 @@ def test_a_waiting_client_that_loses_its_lease_never_gets_the_lock(kv: raftkv.Cl
 
         waiting = threading.Thread(target=contend)
         waiting.start()
-        wait_until(lambda: queued(kv, name) == 2, "it did not queue up")
+        wait_for(lambda: queued(kv, name) == 2, "it did not queue up")
         (other,) = (item for item in kv.range(prefix=f"{name}/") if item.key != held.key)
         revoke(endpoint, other.lease)
         waiting.join(WAIT_S)
@@ -208,7 +208,7 @@ def etcdctl(endpoint: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]
 
 def test_etcdctl_waits_for_a_lock_of_the_client(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with kv.lock(name) as held, etcdctl(endpoint, "lock", name, "echo", "mine") as theirs:
-        wait_until(lambda: queued(kv, name) == 2, "etcdctl did not queue up")
+        wait_for(lambda: queued(kv, name) == 2, "etcdctl did not queue up")
         assert theirs.poll() is None
         held.release()
         assert theirs.communicate(timeout=WAIT_S)[0] == b"mine\n"
@@ -216,7 +216,7 @@ def test_etcdctl_waits_for_a_lock_of_the_client(kv: raftkv.Client, endpoint: str
 
 def test_the_client_waits_for_a_lock_of_etcdctl(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with etcdctl(endpoint, "lock", name) as theirs:
-        wait_until(lambda: queued(kv, name) == 1, "etcdctl did not take the lock")
+        wait_for(lambda: queued(kv, name) == 1, "etcdctl did not take the lock")
         with pytest.raises(raftkv.DeadlineExceeded):
             in_vain(lambda wait_s: kv.lock(name, timeout=wait_s).acquire())
         theirs.send_signal(signal.SIGINT)
@@ -266,7 +266,7 @@ def test_closing_a_client_ends_threads_that_wait_for_a_lock(kv: raftkv.Client, e
         with raftkv.connect(endpoint) as other:
             waiting = threading.Thread(target=wait, args=(other.lock(name, ttl=600),))
             waiting.start()
-            wait_until(lambda: queued(kv, name) == 2, "it did not queue up")
+            wait_for(lambda: queued(kv, name) == 2, "it did not queue up")
         waiting.join(WAIT_S)
         assert queued(kv, name) == 1
     assert len(told) == 1

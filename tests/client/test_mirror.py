@@ -45,7 +45,7 @@ def test_a_bad_value_is_reported_and_the_last_good_one_stays(kv, prefix):
     with kv.mirror(prefix, codec="json", on_error=lambda name, error: told.append((name, type(error)))) as config:
         bad = kv.put(f"{prefix}size", "{")
         config.wait(revision=bad.revision, timeout=WAIT_S)
-        wait_for("the report", lambda: told, timeout_s=WAIT_S)
+        wait_for(lambda: told, "the report", timeout_s=WAIT_S)
 
         assert (config["size"], list(config.errors), told) == ({"width": 3}, ["size"], [("size", json.JSONDecodeError)])
 
@@ -55,7 +55,7 @@ def test_callbacks_get_the_changed_names_in_order_and_may_use_the_client(kv, pre
     with kv.mirror(prefix, on_change=lambda names: seen.append((names, kv.count(prefix=prefix) > 0))):
         for name in ("a", "b", "c"):
             kv.put(prefix + name, "1")
-        wait_for("three calls", lambda: len(seen) == 3, timeout_s=WAIT_S)
+        wait_for(lambda: len(seen) == 3, "three calls", timeout_s=WAIT_S)
 
     assert seen == [(frozenset(name), True) for name in "abc"]
 
@@ -144,6 +144,6 @@ def test_the_first_values_of_a_mirror_are_no_change(kv, prefix):
     seen = []
     with kv.mirror(prefix, on_change=seen.append):
         kv.put(f"{prefix}b", "1")
-        wait_for("the call", lambda: seen, timeout_s=WAIT_S)
+        wait_for(lambda: seen, "the call", timeout_s=WAIT_S)
 
     assert seen == [frozenset("b")]

@@ -19,7 +19,7 @@ def test_a_mirror_can_begin_with_the_state_of_one_node_and_catches_up_later() ->
             kv.put("config/mode", "blue")
             assert not kv.mirror("config/", allow_stale=True).is_stale
             cluster.kill(other)
-            wait_for("loss of the leader", lambda: not kv.status().leader)
+            wait_for(lambda: not kv.status().leader, "loss of the leader")
 
             with pytest.raises(raftkv.RequestError):
                 kv.mirror("config/", timeout=0.2)

@@ -14,7 +14,7 @@ from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
-from tests.client.test_lease import wait_until
+from tests.support import wait_for
 
 WAIT_S = 30.0
 
@@ -69,7 +69,7 @@ def test_a_lock_waits_for_its_holder_among_other_keys(kv: raftkv.Client, occupie
         kv.put(f"{occupied}/bread", "rye")
         before = kv.count(prefix=f"{occupied}/")
         waiting.start()
-        wait_until(lambda: kv.count(prefix=f"{occupied}/") > before, "it did not queue up")
+        wait_for(lambda: kv.count(prefix=f"{occupied}/") > before, "it did not queue up")
         assert held == []
     waiting.join(WAIT_S)
     assert held > [lock.fencing_token]
@@ -96,7 +96,7 @@ def test_a_lock_holder_is_notified_when_its_key_is_deleted(kv: raftkv.Client, na
 
     with pytest.raises(raftkv.LeaseLost, match="deleted"):
         hold()
-    wait_until(lambda: told, "nobody was told")
+    wait_for(lambda: told, "nobody was told")
 
 
 @pytest.mark.parametrize("way", DELETIONS)
@@ -132,7 +132,7 @@ def test_a_waiting_client_whose_key_is_deleted_queues_again(kv: raftkv.Client, n
     holder, waiting = kv.lock(name), threading.Thread(target=wait)
     holder.acquire()
     waiting.start()
-    wait_until(lambda: kv.count(prefix=f"{name}/") == 2, "it did not queue up")
+    wait_for(lambda: kv.count(prefix=f"{name}/") == 2, "it did not queue up")
     revision = kv.delete(prefix=f"{name}/").revision
     waiting.join(WAIT_S)
 

@@ -29,8 +29,7 @@ from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch, Watch
 from tests.client.fakes import FakeStore
-from tests.client.test_lease import wait_until
-from tests.support import WAIT_S, free_port
+from tests.support import WAIT_S, free_port, wait_for
 
 LINGER_S = 0.2
 """How long a closing engine takes after it has ended its callers, so that they could react wrongly."""
@@ -92,12 +91,12 @@ def test_waiting_calls_continue_after_a_fork(waiting: Callable[[Runner], Any]) -
 
     runner.run(prepare)
     thread.start()
-    wait_until(lambda: watches(runner) == 1, "it does not wait")
+    wait_for(lambda: watches(runner) == 1, "it does not wait")
 
     runner.park()
     runner.resume()
 
-    wait_until(lambda: ended or watches(runner) == 1, "it waits no more")
+    wait_for(lambda: ended or watches(runner) == 1, "it waits no more")
     assert ended == []
     runner.close()
     thread.join()

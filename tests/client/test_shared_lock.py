@@ -14,9 +14,9 @@ import pytest
 import raftkv
 from raftkv.client.coordination.locking import AsyncLock
 from tests.client.fakes import FakeQueue
-from tests.client.test_lease import TTL_S, revoke, wait_until
+from tests.client.test_lease import TTL_S, revoke
 from tests.client.test_lock import in_vain
-from tests.support import eventually
+from tests.support import eventually, wait_for
 
 WAIT_S = 30.0
 WORKERS = 4
@@ -194,7 +194,7 @@ def test_the_lock_of_a_dead_thread_is_free_after_its_lease_expired(kv: raftkv.Cl
         revoke(other.endpoints[0], int(lock.key.rpartition(b"/")[2], 16))
 
     assert lock.acquire(timeout=WAIT_S)
-    wait_until(lambda: lock.is_held, "it is not held")
+    wait_for(lambda: lock.is_held, "it is not held")
     lock.release()
 
 

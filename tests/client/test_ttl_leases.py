@@ -14,7 +14,8 @@ import pytest
 
 import raftkv
 from raftkv.client.ttl_leases import KEYS_MAX
-from tests.client.test_lease import WAIT_S, revoke, wait_until
+from tests.client.test_lease import WAIT_S, revoke
+from tests.support import wait_for
 
 TTL_S = 3
 """Above the minimum TTL of servers."""
@@ -49,7 +50,7 @@ def test_a_key_with_a_ttl_lives_at_least_that_long(kv: raftkv.Client, name: str)
     began = time.monotonic()
     kv.put(name, "1", ttl=TTL_S)
 
-    wait_until(lambda: name not in kv, "it did not expire")
+    wait_for(lambda: name not in kv, "it did not expire")
 
     assert time.monotonic() - began > 0.99 * TTL_S
 

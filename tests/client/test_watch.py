@@ -14,9 +14,9 @@ import pytest
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.client.fakes import own_transport_only
-from tests.client.test_lease import wait_until
 from tests.client.watch_failovers import follow_through_kills
 from tests.server.process import Servers, servers_in
+from tests.support import wait_for
 
 pytestmark = pytest.mark.usefixtures("transport")
 WATCHES = "etcd_debugging_mvcc_watcher_total "
@@ -117,7 +117,7 @@ def test_leaving_the_loop_over_a_watch_ends_it(node: str) -> None:
             for _batch in events:
                 break
         del events
-        wait_until(lambda: watch_count() == 0, "there are watches that nobody holds")
+        wait_for(lambda: watch_count() == 0, "there are watches that nobody holds")
 
 
 def test_closing_a_watch_from_another_thread_ends_its_iteration(endpoint: str) -> None:
@@ -205,7 +205,7 @@ def test_an_idle_watch_survives_a_compaction_and_a_restart(tmp_path: Path) -> No
             for number in range(10):
                 revision = kv.put("noise", str(number)).revision
             kv.compact(revision)
-            wait_until(lambda: events.revision >= revision, "it was not told how far it is")
+            wait_for(lambda: events.revision >= revision, "it was not told how far it is")
             server.stop()
             Servers.start(servers, *flags).ready()
             kv.put("quiet", "1")

@@ -61,11 +61,11 @@ def test_the_scheduler_continues_when_its_leader_is_killed(kv: raftkv.Client, st
         return [item.name for item in kv.range(prefix="reports/")]
 
     leader = start("scheduler.py", "1s")
-    wait_for("a report", reports)
+    wait_for(reports, "a report")
     start("scheduler.py", "1s")
     leader.kill()
     before = reports()
-    wait_for("three reports of the next leader", lambda: len(reports()) >= len(before) + 3)
+    wait_for(lambda: len(reports()) >= len(before) + 3, "three reports of the next leader")
 
     seconds = [int(name[-2:]) for name in reports()]
     assert all((later - earlier) % 60 == 1 for earlier, later in itertools.pairwise(seconds))
@@ -78,10 +78,10 @@ def test_workers_do_all_jobs_although_one_is_killed(kv: raftkv.Client, start: St
     names = [f"{first}{second}" for first in "abcde" for second in "vwxyz"]
     assert start("job_queue.py", "add", *names).wait() == 0
     first = start("job_queue.py", "work")
-    wait_for("a greeting", greetings)
+    wait_for(greetings, "a greeting")
     start("job_queue.py", "work")
     first.kill()
-    wait_for("all greetings", lambda: len(greetings()) == len(names))
+    wait_for(lambda: len(greetings()) == len(names), "all greetings")
 
     assert greetings() == [f"Hello {name}!" for name in names]
     assert start("job_queue.py", "status").wait() == 0
@@ -93,4 +93,4 @@ def test_a_worker_without_a_log_prints_the_errors_of_its_jobs(start: Start, tmp_
 
     start("job_queue.py", "work", errors=errors)
 
-    wait_for("the error of the job", lambda: "ValueError: 'b4b' is no name" in errors.read_text())
+    wait_for(lambda: "ValueError: 'b4b' is no name" in errors.read_text(), "the error of the job")

@@ -33,7 +33,7 @@ def test_a_member_compacts_before_its_history_fills_the_quota(home: Path) -> Non
     with raftkv.member(home, linger=0, flags=[QUOTA]) as kv:
         revisions = [kv.put("report", VALUE).revision for _ in range(15)]
 
-        wait_for("compaction", lambda: is_compacted(kv, revisions[0]))
+        wait_for(lambda: is_compacted(kv, revisions[0]), "compaction")
 
         assert kv.require("report").text == VALUE
 
@@ -43,8 +43,8 @@ def test_a_member_compacts_before_its_history_fills_the_quota(home: Path) -> Non
 def test_a_member_that_was_told_to_keep_all_history_recovers_without_that_flag(home: Path, flag: str) -> None:
     with raftkv.member(home, linger=0, flags=[QUOTA, flag]) as kv:
         first = kv.put("report", VALUE).revision
-        wait_for("full database", lambda: not is_written(kv))
+        wait_for(lambda: not is_written(kv), "full database")
         assert not is_compacted(kv, first)
 
     with raftkv.member(home, linger=0, flags=[QUOTA]) as kv:
-        wait_for("free space", lambda: is_written(kv))
+        wait_for(lambda: is_written(kv), "free space")

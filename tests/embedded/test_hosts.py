@@ -83,7 +83,7 @@ def test_a_cluster_continues_when_all_hosts_were_killed(three: Hosts) -> None:
     assert [one.line() for one in running] == ["ready"] * 3
     running[0].ask("kv.put('mode', 'blue')")
     voters = "str(sum(not one.is_learner for one in kv.members()))"
-    wait_for("three voters", lambda: running[0].ask(voters) == "3")
+    wait_for(lambda: running[0].ask(voters) == "3", "three voters")
     for number, one in enumerate(running):
         member_of(three.home(number)).send(signal.SIGKILL)
         one.kill()
@@ -97,7 +97,7 @@ def test_a_cluster_continues_when_all_hosts_were_killed(three: Hosts) -> None:
 def test_the_first_host_does_not_create_a_cluster_while_another_is_silent(three: Hosts) -> None:
     """It may have lost its data, and the silent host may have the cluster's."""
     second = three.start(1)
-    wait_for("second host", lambda: accepts_connections(three.addresses[1]))
+    wait_for(lambda: accepts_connections(three.addresses[1]), "second host")
 
     with pytest.raises(raftkv.MemberStartError, match=rf"waits for http://{three.addresses[2]}: connection refused"):
         raftkv.member(three.home(0), join=three.addresses, address=three.addresses[0], start_timeout=15)
@@ -148,14 +148,14 @@ def test_an_address_that_means_another_host_everywhere_is_refused(tmp_path: Path
 def test_a_member_keeps_its_address_if_the_new_one_leads_nowhere(three: Hosts, applications: Applications) -> None:
     running = [three.start(number) for number in range(3)]
     assert [one.line() for one in running] == ["ready"] * 3
-    wait_for("third member", lambda: running[0].ask("sum(not one.is_learner for one in kv.members())") == "3")
+    wait_for(lambda: running[0].ask("sum(not one.is_learner for one in kv.members())") == "3", "third member")
     assert running[2].end() == 0
     hosts, address = ",".join(three.addresses), f"nowhere.invalid:{free_port()}"
 
     applications.start(HOST, three.home(2), hosts, address, "app")
 
     log = three.home(2) / "member.log"
-    wait_for("refusal", lambda: "the cluster keeps the former address of this member" in log.read_text())
+    wait_for(lambda: "the cluster keeps the former address of this member" in log.read_text(), "refusal")
     assert running[0].ask("any('nowhere' in url for one in kv.members() for url in one.peer_urls)") == "False"
 
 
@@ -201,7 +201,7 @@ def test_two_stores_that_were_separate_do_not_mix(three: Hosts) -> None:
 def test_doctor_examines_members_without_a_port_for_clients(three: Hosts) -> None:
     running = [three.start(number) for number in range(3)]
     assert [one.line() for one in running] == ["ready"] * 3
-    wait_for("third member", lambda: running[0].ask("sum(not one.is_learner for one in kv.members())") == "3")
+    wait_for(lambda: running[0].ask("sum(not one.is_learner for one in kv.members())") == "3", "third member")
     command = [sys.executable, "-m", "raftkv", "--endpoints", f"unix://{three.home(0)}/kv.sock", "doctor", "--may-stop"]
 
     done = subprocess.run([*command, "app@127.0.0.3", "--wait", "30s"], capture_output=True, text=True)
@@ -213,7 +213,7 @@ def test_the_first_host_returns_to_its_cluster_after_it_has_lost_its_data(three:
     running = [three.start(number) for number in range(3)]
     assert [one.line() for one in running] == ["ready"] * 3
     running[0].ask("kv.put('mode', 'blue')")
-    wait_for("third member", lambda: running[1].ask("sum(not one.is_learner for one in kv.members())") == "3")
+    wait_for(lambda: running[1].ask("sum(not one.is_learner for one in kv.members())") == "3", "third member")
     assert running[0].end() == 0
     shutil.rmtree(three.home(0))
 
@@ -254,7 +254,7 @@ def test_one_of_two_hosts_continues_with_a_tie_breaker(three: Hosts, tmp_path: P
         first, second = (three.start(number, flag, join=pair) for number in (0, 1))
         assert [first.line(), second.line()] == ["ready"] * 2
         log = three.home(0) / "member.log"
-        wait_for("tie-breaker", lambda: f"the tie-breaker record is at {url}" in log.read_text())
+        wait_for(lambda: f"the tie-breaker record is at {url}" in log.read_text(), "tie-breaker")
         second.kill()
         member_of(three.home(1)).send(signal.SIGKILL)
 

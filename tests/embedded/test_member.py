@@ -99,7 +99,7 @@ def test_a_killed_member_is_started_again_by_one_of_the_workers(home: Path, appl
     member = member_of(home)
 
     member.send(signal.SIGKILL)
-    wait_for("new member", lambda: not member.alive and member_of(home).alive and member_of(home) != member)
+    wait_for(lambda: not member.alive and member_of(home).alive and member_of(home) != member, "new member")
 
     assert [worker.ask() for worker in workers] == ["2", "3", "4"]
 
@@ -113,7 +113,7 @@ def test_a_member_ends_when_its_workers_were_killed(home: Path, applications: Ap
     for worker in workers:
         worker.kill()
 
-    wait_for("end of the member", lambda: not member.alive)
+    wait_for(lambda: not member.alive, "end of the member")
 
 
 @pytest.mark.parametrize(
@@ -250,7 +250,7 @@ def test_after_sigterm_a_member_waits_until_locks_are_released(home: Path, appli
 
     assert worker.ask() == "1"
     assert worker.end() == 0
-    wait_for("end of the member", lambda: not member.alive)
+    wait_for(lambda: not member.alive, "end of the member")
 
 
 def test_without_the_packages_of_a_node_the_error_says_what_to_install(
@@ -278,7 +278,7 @@ def test_a_forgotten_client_lets_the_member_end(home: Path) -> None:
     with pytest.warns(ResourceWarning, match="unclosed"):
         clients.clear()
 
-    wait_for("end of the member", lambda: not member.alive)
+    wait_for(lambda: not member.alive, "end of the member")
 
 
 @pytest.mark.parametrize(

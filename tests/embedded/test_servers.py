@@ -66,13 +66,13 @@ def test_gunicorn_replaces_its_workers_while_their_member_runs_on(
     with server(
         "gunicorn", *place, *preload, "web_application:app", environment={**environment, "DIRECTORY": str(home)}
     ) as gunicorn:
-        wait_for("web application", lambda: is_up(port))
+        wait_for(lambda: is_up(port), "web application")
         ask(port, "/mode", method="PUT", body=b"blue")
         member = member_of(home)
         before = children_of(gunicorn)
 
         gunicorn.send_signal(signal.SIGHUP)
-        wait_for("new workers", lambda: len(children_of(gunicorn) - before) == 4 and not children_of(gunicorn) & before)
+        wait_for(lambda: len(children_of(gunicorn) - before) == 4 and not children_of(gunicorn) & before, "new workers")
 
         assert ask(port, "/mode") == b"blue"  # The new workers have read all settings before their first request.
         assert member_of(home) == member
@@ -84,7 +84,7 @@ def test_the_workers_of_uvicorn_count_requests_together(home: Path, environment:
     home.parent.joinpath("application.py").write_text(ASYNC_APPLICATION)
     place = ("--workers", "4", "--port", str(port), "--app-dir", str(home.parent))
     with server("uvicorn", *place, "application:app", environment={**environment, "DIRECTORY": str(home)}):
-        wait_for("web application", lambda: is_up(port))
+        wait_for(lambda: is_up(port), "web application")
         first = int(ask(port, "/"))
 
         assert [int(ask(port, "/")) for _ in range(20)] == list(range(first + 1, first + 21))

@@ -39,7 +39,7 @@ def test_a_newer_worker_replaces_the_member_of_an_older_one(home: Path, applicat
 
     new_worker = applications.start(WORKER, home, 5)
     assert new_worker.line() == "ready"
-    wait_for("newer member", lambda: not old_member.alive and member_of(home).alive and member_of(home) != old_member)
+    wait_for(lambda: not old_member.alive and member_of(home).alive and member_of(home) != old_member, "newer member")
 
     assert [old_worker.ask(), new_worker.ask()] == ["1", "2"]
     assert b"/old" not in Path(f"/proc/{member_of(home).pid}/environ").read_bytes()

@@ -37,12 +37,12 @@ def test_two_processes_of_the_web_application_have_the_same_settings(home: Path)
         for port in ports
     ]
     try:
-        wait_for("web application", lambda: all(map(is_up, ports)))
+        wait_for(lambda: all(map(is_up, ports)), "web application")
         ask(ports[0], "/mode", method="PUT", body=b"blue")
         ask(ports[1], "/size", method="PUT", body=b"3")
 
-        wait_for("settings", lambda: json.loads(ask(ports[0], "/")) == {"mode": "blue", "size": "3"})
-        wait_for("settings", lambda: json.loads(ask(ports[1], "/")) == {"mode": "blue", "size": "3"})
+        wait_for(lambda: json.loads(ask(ports[0], "/")) == {"mode": "blue", "size": "3"}, "settings")
+        wait_for(lambda: json.loads(ask(ports[1], "/")) == {"mode": "blue", "size": "3"}, "settings")
         assert ask(ports[1], "/mode") == b"blue"
     finally:
         for process in processes:

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.drill.traffic import Traffic
+from tests.support import wait_for
 
 WAIT_S = 60.0
 REQUEST_S = 20.0
 """Timeout of each write: longer than any failover, also on a busy host."""
-
-
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    """Wait for a condition. Raises AssertionError with its description."""
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"{what}: not within {WAIT_S:.0f} s"
-        time.sleep(0.01)
 
 
 def write(traffic: Traffic, count: int) -> None:
@@ -30,7 +22,7 @@ def write(traffic: Traffic, count: int) -> None:
         traffic.check()
         return traffic.counts.acknowledged >= before + count
 
-    wait_until(is_done, f"{count} acknowledged writes")
+    wait_for(is_done, f"{count} acknowledged writes")
 
 
 @contextmanager
@@ -54,7 +46,7 @@ def nodes_agree(cluster: LocalCluster) -> None:
         answers = probe.statuses(cluster.endpoints).values()
         return {answer.revision if isinstance(answer, probe.NodeAnswer) else -1 for answer in answers}
 
-    wait_until(lambda: len(revisions()) == 1 and -1 not in revisions(), "the same revision on every node")
+    wait_for(lambda: len(revisions()) == 1 and -1 not in revisions(), "the same revision on every node")
     hashes = probe.hashes(cluster.endpoints, deadline_s=WAIT_S)
     assert len(set(hashes.values())) == 1, hashes
 

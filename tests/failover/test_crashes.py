@@ -6,7 +6,8 @@ import pytest
 
 from raftkv.lab.cluster import probe
 from tests.failover.conftest import PATIENT, Start
-from tests.failover.load import load, wait_until, write
+from tests.failover.load import load, write
+from tests.support import wait_for
 
 
 def test_no_write_is_lost_when_the_leader_is_killed_three_times(start_cluster: Start) -> None:
@@ -49,7 +50,7 @@ def test_no_write_is_acknowledged_while_two_of_three_nodes_are_dead(start_cluste
     with load(cluster):
         first, second, last = cluster.names
         cluster.kill(first, second)
-        wait_until(lambda: cluster.leader() is None, f"{last} without a quorum stops leading")
+        wait_for(lambda: cluster.leader() is None, f"{last} without a quorum stops leading")
         cluster.restart(first)
         cluster.wait_for_leader()
         cluster.restart(second)
@@ -70,7 +71,7 @@ def test_a_restarted_node_catches_up_from_a_snapshot_under_load(start_cluster: S
         write(traffic, 20_000)
         cluster.restart(follower)
         write(traffic, 500)
-        wait_until(lambda: has_caught_up(cluster.endpoints, follower), f"{follower} catches up")
+        wait_for(lambda: has_caught_up(cluster.endpoints, follower), f"{follower} catches up")
     assert any("installing a snapshot" in line for line in cluster.log_tail(follower, lines=50))
 
 

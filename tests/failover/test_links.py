@@ -8,7 +8,8 @@ import raftkv
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
 from tests.failover.conftest import PATIENT, Start
-from tests.failover.load import REQUEST_S, answer_of, load, term_of, wait_until, write
+from tests.failover.load import REQUEST_S, answer_of, load, term_of, write
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -54,10 +55,10 @@ def test_a_cut_off_follower_neither_raises_the_term_nor_causes_an_election(start
         follower = next(name for name in cluster.names if name != leader)
         term = term_of(cluster, leader)
         cluster.partition([[follower], [name for name in cluster.names if name != follower]])
-        wait_until(lambda: leaderless(cluster, follower), f"{follower} misses its leader")
+        wait_for(lambda: leaderless(cluster, follower), f"{follower} misses its leader")
         write(traffic, 500)
         cluster.heal()
-        wait_until(lambda: not leaderless(cluster, follower), f"{follower} finds the leader")
+        wait_for(lambda: not leaderless(cluster, follower), f"{follower} finds the leader")
         write(traffic, 500)
         assert cluster.wait_for_leader() == leader
         assert term_of(cluster, leader) == term
@@ -80,7 +81,7 @@ def test_a_one_way_partition_of_the_leader_causes_exactly_one_election(start_clu
         new_leader = wait_for_leader_among(cluster, others)
         term = term_of(cluster, new_leader)
         cluster.heal()
-        wait_until(lambda: not leaderless(cluster, leader), f"{leader} follows")
+        wait_for(lambda: not leaderless(cluster, leader), f"{leader} follows")
         write(traffic, 300)
         assert wait_for_leader_among(cluster, cluster.names) == new_leader
         assert term_of(cluster, new_leader) == term
@@ -94,18 +95,18 @@ def test_a_leader_cut_off_from_one_of_two_followers_stays_leader(start_cluster: 
         term = term_of(cluster, leader)
         follower = next(name for name in cluster.names if name != leader)
         cluster.cut_one_way([leader], [follower])
-        wait_until(lambda: leaderless(cluster, follower), f"{follower} misses its leader")
+        wait_for(lambda: leaderless(cluster, follower), f"{follower} misses its leader")
         write(traffic, 500)
         refuses_to_answer(cluster, follower)
         cluster.heal()
-        wait_until(lambda: not leaderless(cluster, follower), f"{follower} finds the leader")
+        wait_for(lambda: not leaderless(cluster, follower), f"{follower} finds the leader")
         write(traffic, 300)
         assert term_of(cluster, leader) == term
 
 
 def wait_for_leader_among(cluster: LocalCluster, names: list[str]) -> str:
     seen: list[str | None] = []
-    wait_until(lambda: seen.append(cluster.leader()) or seen[-1] in names, f"one of {names} leads")
+    wait_for(lambda: seen.append(cluster.leader()) or seen[-1] in names, f"one of {names} leads")
     leader = seen[-1]
     assert leader is not None
     return leader

@@ -10,7 +10,7 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.client.test_lease import is_renewed
 from tests.failover.conftest import Start
-from tests.failover.load import wait_until
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -67,7 +67,7 @@ def test_a_lock_never_has_two_holders_while_leaders_are_killed(start_cluster: St
             leader = cluster.wait_for_leader(deadline_s=60)
             cluster.kill(leader)
             cluster.wait_for_leader(other_than=leader, deadline_s=60)
-            wait_until(
+            wait_for(
                 lambda before=before: sum(len(c.written) for c in clients) > before + CLIENTS,  # type: ignore[misc]
                 "the lock goes round",
             )
@@ -94,7 +94,7 @@ def test_a_lease_is_renewed_at_another_node_while_the_leader_is_paused(start_clu
         kv.lease(12) as lease,
     ):
         cluster.pause(leader)
-        wait_until(is_renewed(lease.remaining), "it is renewed")
+        wait_for(is_renewed(lease.remaining), "it is renewed")
         assert kv.txn().when(lock.fence).commit().succeeded
         lease.require()
         cluster.resume(leader)

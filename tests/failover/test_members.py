@@ -15,7 +15,8 @@ from raftkv.errors import FailedPrecondition, RequestError, Unavailable
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from tests.failover.conftest import Start
-from tests.failover.load import REQUEST_S, load, wait_until, write
+from tests.failover.load import REQUEST_S, load, write
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -44,12 +45,12 @@ def add(cluster: LocalCluster, name: str, *, learner: bool = False) -> None:
     with connect(cluster) as kv:
         kv.add_member(cluster.state.nodes[name].peer_url, learner=learner)
     cluster.start([name])
-    wait_until(lambda: members(cluster)[name].name == name, f"{name} has said its name")
+    wait_for(lambda: members(cluster)[name].name == name, f"{name} has said its name")
 
 
 def replace(cluster: LocalCluster, name: str, *, learner: bool = False) -> None:
     remove(cluster, name)
-    wait_until(lambda: has_ended(cluster, name), f"{name} stops by itself")
+    wait_for(lambda: has_ended(cluster, name), f"{name} stops by itself")
     add(cluster, name, learner=learner)
 
 
@@ -76,7 +77,7 @@ def test_replacing_every_member_in_turn_fails_no_request(start_cluster: Start) -
             old = {name for name in cluster.names if members(cluster)[name].id == before[name].id}
             name = leader if turn == 2 and leader in old else min(old - {leader}, default=leader)
             remove(cluster, name)
-            wait_until(lambda name=name: has_ended(cluster, name), f"{name} stops by itself")  # type: ignore[misc]
+            wait_for(lambda name=name: has_ended(cluster, name), f"{name} stops by itself")  # type: ignore[misc]
             said = cluster.log_tail(name, lines=1)[0]
             assert "this member was removed from the cluster" in said
             write(traffic, 100)
@@ -92,7 +93,7 @@ def test_a_removed_leader_first_transfers_leadership(start_cluster: Start) -> No
     with load(cluster) as traffic:
         leader = cluster.wait_for_leader()
         remove(cluster, leader)
-        wait_until(lambda: has_ended(cluster, leader), f"{leader} stops by itself")
+        wait_for(lambda: has_ended(cluster, leader), f"{leader} stops by itself")
         write(traffic, 100)
         nobody_was_failed(traffic)
         add(cluster, leader)
@@ -104,7 +105,7 @@ def test_a_learner_can_be_promoted_after_it_caught_up_from_a_snapshot(start_clus
         write(traffic, 10_000)
         name = follower_of(cluster)
         remove(cluster, name)
-        wait_until(lambda: has_ended(cluster, name), f"{name} stops by itself")
+        wait_for(lambda: has_ended(cluster, name), f"{name} stops by itself")
         add(cluster, name, learner=True)
         learner = members(cluster)[name]
         assert learner.is_learner
@@ -114,7 +115,7 @@ def test_a_learner_can_be_promoted_after_it_caught_up_from_a_snapshot(start_clus
                 kv.promote_member(learner.id)
             return not members(cluster)[name].is_learner
 
-        wait_until(is_promoted, "the learner is promoted")
+        wait_for(is_promoted, "the learner is promoted")
         nobody_was_failed(traffic)
     assert any("installing a snapshot" in line for line in cluster.log_tail(name, lines=50))
 
@@ -128,7 +129,7 @@ def test_a_member_removed_while_it_was_down_stops_when_it_restarts(start_cluster
             write(traffic, 50)
             remove(cluster, name)
             cluster.start([name], wait=False)
-            wait_until(lambda name=name: has_ended(cluster, name), f"{name} stops by itself")  # type: ignore[misc]
+            wait_for(lambda name=name: has_ended(cluster, name), f"{name} stops by itself")  # type: ignore[misc]
             assert "this member was removed from the cluster" in cluster.log_tail(name, lines=1)[0]
             add(cluster, name)
 
@@ -155,7 +156,7 @@ def test_a_membership_change_that_would_lose_the_quorum_is_refused(start_cluster
     cluster.kill(three)
     cluster.wait_for_leader(other_than=three)
     with connect(cluster) as kv:
-        wait_until(lambda: is_unhealthy(kv), f"the death of {three} is noticed")
+        wait_for(lambda: is_unhealthy(kv), f"the death of {three} is noticed")
         with pytest.raises(Unavailable, match="etcdserver: unhealthy cluster"):
             kv.add_member("http://127.0.0.1:9")
         with pytest.raises(Unavailable, match="etcdserver: unhealthy cluster"):
@@ -179,12 +180,12 @@ def test_a_node_that_is_no_member_reports_that_it_must_be_added(start_cluster: S
     cluster = start_cluster()
     name = follower_of(cluster)
     remove(cluster, name)
-    wait_until(lambda: has_ended(cluster, name), f"{name} stops by itself")
+    wait_for(lambda: has_ended(cluster, name), f"{name} stops by itself")
     cluster.make_empty(name)
 
     cluster.start([name], wait=False)
 
-    wait_until(lambda: has_ended(cluster, name), f"{name} gives up")
+    wait_for(lambda: has_ended(cluster, name), f"{name} gives up")
     said = cluster.log_tail(name, lines=1)[0]
     assert "the cluster has no member with the peer URLs" in said
     assert f"raftkv member add {name}" in said

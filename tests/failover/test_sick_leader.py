@@ -8,7 +8,8 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb.drill_pb2 import BreakRequest, BreakResponse, Fault, HealRequest, HealResponse
 from tests.failover.conftest import PATIENT, Start
-from tests.failover.load import load, term_of, wait_until, write
+from tests.failover.load import load, term_of, write
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -41,7 +42,7 @@ def test_a_leader_with_a_hung_disk_transfers_leadership_and_becomes_a_follower(s
         new_leader = cluster.wait_for_leader(other_than=leader)
         write(traffic, 200)
         heal_disk(cluster, leader)
-        wait_until(lambda: cluster.leader() is not None, "somebody leads")
+        wait_for(lambda: cluster.leader() is not None, "somebody leads")
         write(traffic, 200)
         assert cluster.process_state(leader) == "running"
         assert cluster.process_state(new_leader) == "running"

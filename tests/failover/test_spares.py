@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from raftkv.lab.cluster import LocalCluster
-from tests.failover.load import load, wait_until, write
+from tests.failover.load import load, write
 from tests.failover.test_members import members
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -24,22 +25,22 @@ def voters(cluster: LocalCluster) -> set[str]:
 def test_three_voters_with_two_spares_survive_three_members_that_die_one_after_another(tmp_path: Path) -> None:
     with LocalCluster.create(tmp_path / "cluster", nodes=5, proxy=False, flags=KEEPING, with_reaper=True) as cluster:
         cluster.up()
-        wait_until(lambda: len(voters(cluster)) == 3, "two of five become spares")
+        wait_for(lambda: len(voters(cluster)) == 3, "two of five become spares")
         dead: list[str] = []
         with load(cluster) as traffic:
             for _ in range(3):
-                wait_until(lambda: voters(cluster).isdisjoint(dead), "lost voters are replaced")
+                wait_for(lambda: voters(cluster).isdisjoint(dead), "lost voters are replaced")
                 dead.append(cluster.wait_for_leader())
                 cluster.kill(dead[-1])
                 write(traffic, 50)
             cluster.start(dead)
-        wait_until(lambda: len(voters(cluster)) == 3, "members that return become spares")
+        wait_for(lambda: len(voters(cluster)) == 3, "members that return become spares")
 
 
 def test_doctor_says_which_spare_has_replaced_a_dead_voter(tmp_path: Path) -> None:
     with LocalCluster.create(tmp_path / "cluster", nodes=4, proxy=False, flags=KEEPING, with_reaper=True) as cluster:
         cluster.up()
-        wait_until(lambda: len(voters(cluster)) == 3, "one of four becomes a spare")
+        wait_for(lambda: len(voters(cluster)) == 3, "one of four becomes a spare")
         (spare,) = set(cluster.names) - voters(cluster)
         dead = cluster.wait_for_leader()
         cluster.kill(dead)
@@ -48,4 +49,4 @@ def test_doctor_says_which_spare_has_replaced_a_dead_voter(tmp_path: Path) -> No
             command = [sys.executable, "-m", "raftkv", "--endpoints", cluster.endpoint(spare), "doctor"]
             return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
-        wait_until(lambda: f"; {spare} replaced it as a voter " in told(), "doctor names the spare")
+        wait_for(lambda: f"; {spare} replaced it as a voter " in told(), "doctor names the spare")

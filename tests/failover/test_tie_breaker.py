@@ -38,14 +38,14 @@ def test_either_of_two_nodes_may_be_killed_and_after_its_return_the_other_one() 
         pair.up()
         with raftkv.connect(list(pair.endpoints.values())) as kv:
             for number, victim in enumerate(("n1", "n2", "n1")):
-                wait_for("pair that may lose either node", lambda: both_may_fail(pair))
+                wait_for(lambda: both_may_fail(pair), "pair that may lose either node")
                 kv.put(f"before/{number}", victim)
 
                 pair.kill(victim)
 
                 kv.put(f"after/{number}", victim, timeout=30)
                 pair.start([victim])
-            wait_for("pair that may lose either node", lambda: both_may_fail(pair))
+            wait_for(lambda: both_may_fail(pair), "pair that may lose either node")
             assert kv.count(prefix="before/") == kv.count(prefix="after/") == 3
 
 
@@ -56,9 +56,9 @@ def test_three_nodes_may_be_killed_one_after_another_until_one_is_left() -> None
         with raftkv.connect(list(cluster.endpoints.values())) as kv:
             kv.put("before", "1")
             # A new cluster uses its tie-breaker as soon as every member has reported its version.
-            wait_for("tie-breaker", lambda: shown(cluster, "address"))
+            wait_for(lambda: shown(cluster, "address"), "tie-breaker")
             cluster.kill("n3")
-            wait_for("cluster that has shrunk to two voters", lambda: both_may_fail(cluster))
+            wait_for(lambda: both_may_fail(cluster), "cluster that has shrunk to two voters")
 
             cluster.kill(cluster.wait_for_leader())
 
@@ -70,10 +70,10 @@ def test_four_nodes_may_lose_two_at_once_and_then_one_more() -> None:
     with LocalCluster.temporary(nodes=4, proxy=False, tie_breaker="") as cluster:
         cluster.up()
         with raftkv.connect(list(cluster.endpoints.values())) as kv:
-            wait_for("cluster that may lose half of its nodes", lambda: len(successors(cluster)) == 4)
+            wait_for(lambda: len(successors(cluster)) == 4, "cluster that may lose half of its nodes")
             cluster.kill("n1", "n2")
             kv.put("two are left", "1", timeout=30)
-            wait_for("pair that may lose either node", lambda: successors(cluster) == ["n3", "n4"])
+            wait_for(lambda: successors(cluster) == ["n3", "n4"], "pair that may lose either node")
 
             cluster.kill("n3")
 

@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from tests.failover.conftest import Start
-from tests.failover.load import wait_until
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -47,7 +47,7 @@ def test_why_explains_a_leaders_death_before_and_after_its_restart(start_cluster
 
     cluster.kill(dead)
     heir = cluster.wait_for_leader(other_than=dead)
-    wait_until(lambda: ("died", dead, heir) in told(cluster, asking=witness), "the failover is on record")
+    wait_for(lambda: ("died", dead, heir) in told(cluster, asking=witness), "the failover is on record")
 
     text = why(cluster, asking=witness)
     assert f"{dead} died; {heir} became leader in term " in text
@@ -60,7 +60,7 @@ def test_why_explains_a_leaders_death_before_and_after_its_restart(start_cluster
 
     cluster.restart(dead)
     # On a busy host, a node might not send its record in time.
-    wait_until(lambda: "no record of" not in (text := why(cluster)) and ENDED in text, "the dead node tells of its end")
+    wait_for(lambda: "no record of" not in (text := why(cluster)) and ENDED in text, "the dead node tells of its end")
 
 
 def test_why_distinguishes_a_stopped_a_paused_and_a_cut_off_leader(start_cluster: Start) -> None:
@@ -70,21 +70,21 @@ def test_why_distinguishes_a_stopped_a_paused_and_a_cut_off_leader(start_cluster
     cluster.stop(stopped)
     cluster.start([stopped])
     heir = cluster.wait_for_leader(other_than=stopped)
-    wait_until(lambda: ("stopped", stopped, heir) in told(cluster), "the hand-over is told")
+    wait_for(lambda: ("stopped", stopped, heir) in told(cluster), "the hand-over is told")
 
     hung = cluster.wait_for_leader()
     cluster.pause(hung)
     heir = cluster.wait_for_leader(other_than=hung)
     cluster.resume(hung)
-    wait_until(lambda: ("hung", hung, heir) in told(cluster), "the hang is told by the one who hung")
+    wait_for(lambda: ("hung", hung, heir) in told(cluster), "the hang is told by the one who hung")
 
     cut = cluster.wait_for_leader()
     others = [name for name in cluster.names if name != cut]
     cluster.partition([[cut], others])
-    wait_until(lambda: cluster.leader() in others, "another leader")
+    wait_for(lambda: cluster.leader() in others, "another leader")
     heir = cluster.wait_for_leader(other_than=cut)
     cluster.heal()
-    wait_until(lambda: ("cut off", cut, heir) in told(cluster), "the cut is told")
+    wait_for(lambda: ("cut off", cut, heir) in told(cluster), "the cut is told")
 
 
 def test_why_reads_the_data_directories_when_all_nodes_are_dead(start_cluster: Start) -> None:
@@ -92,7 +92,7 @@ def test_why_reads_the_data_directories_when_all_nodes_are_dead(start_cluster: S
     leader = cluster.wait_for_leader()
     cluster.kill(leader)
     heir = cluster.wait_for_leader(other_than=leader)
-    wait_until(lambda: ("died", leader, heir) in told(cluster), "the failover is on record")
+    wait_for(lambda: ("died", leader, heir) in told(cluster), "the failover is on record")
     cluster.kill(*(name for name in cluster.names if name != leader))
 
     directories = [word for name in cluster.names for word in ("--data-dir", str(cluster.data_path(name)))]

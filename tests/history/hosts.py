@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import raftkv
-from tests.server.process import Servers, Serving, wait_until
-from tests.support import copy_data_dir
+from tests.server.process import Servers, Serving
+from tests.support import copy_data_dir, wait_for
 
 NUMBERS = (1, 2, 3, 4)
 
@@ -49,7 +49,7 @@ class Hosts:
     def up(self, numbers: int | tuple[int, ...], *flags: str) -> None:
         self.start(numbers, *flags)
         for number in (numbers,) if isinstance(numbers, int) else numbers:
-            wait_until(lambda number=number: self.is_healthy(number))
+            wait_for(lambda number=number: self.is_healthy(number))
 
     def is_healthy(self, number: int) -> bool:
         assert self.nodes[number].is_alive, self.nodes[number].lines[-5:]
@@ -107,7 +107,7 @@ class Hosts:
 
     def wait_for_pair(self, at: int = 1) -> None:
         """Wait until either member of a pair may fail."""
-        wait_until(lambda: self.json("tie-breaker", "show", at=at)["successors"] == ["n1", "n2"])
+        wait_for(lambda: self.json("tie-breaker", "show", at=at)["successors"] == ["n1", "n2"])
 
     def advice(self, at: int) -> list[str]:
         """What the doctor advises for refused data."""

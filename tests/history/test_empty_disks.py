@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 import raftkv
-from tests.server.process import wait_until
 from tests.server.startup.test_data_dir import contents
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -69,7 +69,7 @@ def test_a_first_member_does_not_answer_from_an_empty_disk_while_the_others_run(
     hosts.up((2, 3), "--join", hosts.client_urls[1])
 
     for _ in range(3):
-        wait_until(lambda: hosts.json("doctor", at=2)["spare"] == 1)
+        wait_for(lambda: hosts.json("doctor", at=2)["spare"] == 1)
         hosts.crash(1)
         hosts.replace_disk(1)
         hosts.put(2, "other", "1")
@@ -88,7 +88,7 @@ def test_a_first_member_whose_data_was_set_aside_does_not_create_its_cluster_aga
     hosts.cli("data", "put-back", "--data-dir", hosts.disk(1))
     hosts.up(1)
     hosts.up((2, 3), "--join", hosts.client_urls[1])
-    wait_until(lambda: hosts.json("doctor")["voters"] == 3)
+    wait_for(lambda: hosts.json("doctor")["voters"] == 3)
     hosts.stop(1, 2, 3)
     hosts.cli("data", "set-aside", "--data-dir", hosts.disk(1))
 
@@ -104,7 +104,7 @@ def test_an_emptied_member_returns_while_a_later_member_leads(hosts):
     hosts.up((1, 2, 3), *hosts.three)
     hosts.put(1, "stock", "100")
     hosts.up(4, "--join", hosts.client_urls[1])
-    wait_until(lambda: hosts.json("doctor")["voters"] == 4)
+    wait_for(lambda: hosts.json("doctor")["voters"] == 4)
     hosts.cli("--endpoints", ",".join(hosts.client_urls.values()), "move-leader", "--to", "n4")
     hosts.crash(1)
     hosts.replace_disk(1)

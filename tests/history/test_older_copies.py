@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import raftkv
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -17,7 +17,7 @@ def test_an_older_copy_stays_refused_however_often_it_is_started(hosts):
     hosts.stop(2)
     copy = hosts.copy(2)
     hosts.up(2, *flags)
-    wait_until(lambda: hosts.json("doctor")["healthy"] or hosts.json("doctor")["spare"] == 1)
+    wait_for(lambda: hosts.json("doctor")["healthy"] or hosts.json("doctor")["spare"] == 1)
     hosts.stop(3)
     hosts.put(1, "stock", "99")
     hosts.crash(1, 2)
@@ -114,7 +114,7 @@ def test_a_member_copies_the_data_again_after_a_snapshot_of_its_running_machine(
     join = ("--join", hosts.client_urls[1])
     hosts.up(1, "--voters", voters)
     hosts.up((2, 3), *join)
-    wait_until(lambda: hosts.json("doctor")["voters"] == int(voters))
+    wait_for(lambda: hosts.json("doctor")["voters"] == int(voters))
     copy = hosts.copy(2)
     hosts.put(1, "stock", "99")
     assert hosts.get(2, "stock") == "99"
@@ -155,7 +155,7 @@ def test_cold_copies_of_all_members_are_restored_with_the_advised_command(hosts)
         hosts.stop(number)
         copies[number] = hosts.copy(number)
         hosts.up(number, *flags)
-        wait_until(lambda: hosts.json("doctor")["spare"] == 1)
+        wait_for(lambda: hosts.json("doctor")["spare"] == 1)
     hosts.stop(1, 2, 3)
     for number, copy in copies.items():
         hosts.replace_disk(number, copy)

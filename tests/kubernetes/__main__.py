@@ -101,7 +101,7 @@ class Show:
         deploy(connection, name, PODS)
         with ThreadPoolExecutor(1) as pool:
             done = pool.submit(fault, self.store)
-            wait_for("machine for each pod", are_placed)
+            wait_for(are_placed, "machine for each pod")
             placed_at = time.monotonic()
             done.result()
         time.sleep(max(0.0, began + round_s - time.monotonic()))
@@ -127,7 +127,7 @@ def running(system: str, programs: Path) -> Iterator[Show]:
                 connection = plane.connect()
                 add_machine(connection)
                 deploy(connection, "first", 1)
-                wait_for("scheduler at work", lambda: placed(connection, "first"))
+                wait_for(lambda: placed(connection, "first"), "scheduler at work")
                 yield Show(store, plane, Load(plane))
     finally:
         shutil.rmtree(directory, ignore_errors=True)

@@ -121,7 +121,7 @@ class ControlPlane:
             f"--service-account-signing-key-file={key}",
         )
         connection = self.connect()
-        wait_for("API server", lambda: self._is_ready(connection), timeout_s=START_S)
+        wait_for(lambda: self._is_ready(connection), "API server", timeout_s=START_S)
         access = self._directory / "kubeconfig"
         access.write_text(json.dumps(self._kubeconfig()))
         # No kubelet runs here that would report a node as alive.

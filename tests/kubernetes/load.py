@@ -79,7 +79,7 @@ class Load:
         """Stop both. Raises TimeoutError if the watch does not see every acknowledged change."""
         self._is_ending.set()
         self._threads[0].join()
-        wait_for("event of each change", lambda: not self.missed())
+        wait_for(lambda: not self.missed(), "event of each change")
         self._threads[1].join()
 
 

@@ -59,7 +59,7 @@ def check_that_it_takes_our_manifest(connection: Connection) -> None:
         found = connection.call("GET", f"{PODS}?labelSelector=app=raftkv")["items"]
         return sorted(pod["metadata"]["name"] for pod in found)
 
-    wait_for("pod for each member", lambda: members() == ["raftkv-0", "raftkv-1", "raftkv-2"])
+    wait_for(lambda: members() == ["raftkv-0", "raftkv-1", "raftkv-2"], "pod for each member")
 
 
 def check_that_it_compacts(store: LocalCluster) -> None:
@@ -74,4 +74,4 @@ def check_that_it_compacts(store: LocalCluster) -> None:
                 return True
             return False
 
-        wait_for("compaction", is_compacted)
+        wait_for(is_compacted, "compaction")

@@ -143,7 +143,7 @@ def new_cluster(seed: str, number: int, *, nodes: int) -> Iterator[LocalCluster]
     with LocalCluster.temporary(nodes=nodes, tie_breaker=tie_breaker, parent=HOME, flags=flags) as cluster:
         cluster.up()
         if tie_breaker is not None:
-            wait_for("record of the tie-breaker", lambda: any((cluster.directory / TIE_BREAKER).iterdir()))
+            wait_for(lambda: any((cluster.directory / TIE_BREAKER).iterdir()), "record of the tie-breaker")
         yield cluster
 
 

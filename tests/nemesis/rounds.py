@@ -121,8 +121,8 @@ def _under_faults(
     clients.start()
     try:
         wait_for(
-            f"{SUCCESSES_BEFORE} successful operations in {BEFORE_S:g} s before the first fault",
             lambda: clients.check() or clients.successes_since(time.monotonic() - BEFORE_S) >= SUCCESSES_BEFORE,
+            f"{SUCCESSES_BEFORE} successful operations in {BEFORE_S:g} s before the first fault",
             timeout_s=WAIT_S,
         )
     except TimeoutError as error:
@@ -138,8 +138,8 @@ def _under_faults(
     healed = time.monotonic()
     try:
         wait_for(
-            f"{SUCCESSES_AFTER} successful operations after all faults were healed",
             lambda: clients.check() or clients.successes_since(healed) >= SUCCESSES_AFTER,
+            f"{SUCCESSES_AFTER} successful operations after all faults were healed",
             timeout_s=WAIT_S,
         )
     finally:
@@ -184,7 +184,7 @@ def nodes_agree(cluster: LocalCluster) -> None:
         answers = probe.statuses(cluster.endpoints).values()
         return {answer.revision if isinstance(answer, probe.NodeAnswer) else -1 for answer in answers}
 
-    wait_for("common revision of all nodes", lambda: len(revisions()) == 1 and -1 not in revisions(), timeout_s=WAIT_S)
+    wait_for(lambda: len(revisions()) == 1 and -1 not in revisions(), "common revision of all nodes", timeout_s=WAIT_S)
     hashes = probe.hashes(cluster.endpoints, deadline_s=WAIT_S)
     if len(set(hashes.values())) != 1:
         raise Failed(f"the nodes' states differ: {hashes}")

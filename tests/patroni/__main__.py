@@ -60,7 +60,7 @@ class Show:
     @property
     def primary(self) -> Server:
         found: list[Server] = []
-        wait_for("primary", lambda: found.extend(one for one in self._servers if one.is_primary()) or found)
+        wait_for(lambda: found.extend(one for one in self._servers if one.is_primary()) or found, "primary")
         return found[0]
 
     def after(self, fault: Callable[[Show], None]) -> Outcome:
@@ -131,15 +131,15 @@ def both(show: Show) -> None:
     old = show.primary
     # Otherwise PostgreSQL itself may lose rows that the standby does not have yet.
     old.control("edit-config", "--force", "--set", "synchronous_mode=true")
-    wait_for("synchronous standby", lambda: "Sync Standby" in old.control("list"))
+    wait_for(lambda: "Sync Standby" in old.control("list"), "synchronous standby")
     old.kill()
     time.sleep(AWAY_S)
     leader = show.store.wait_for_leader()
     show.store.kill(leader)
-    wait_for("primary", lambda: show.primary is not old)
+    wait_for(lambda: show.primary is not old, "primary")
     show.store.start([leader])
     old.start()
-    wait_for("standby again", old.is_standby)
+    wait_for(old.is_standby, "standby again")
 
 
 FAULTS = {fault.__name__: fault for fault in (kill, pause, restart, both)}
@@ -167,11 +167,11 @@ def running(system: str, python: Path) -> Iterator[Show]:
             stack.callback(server.kill)
             servers.append(server)
             server.start()
-        wait_for("primary", lambda: any(server.is_primary() for server in servers))
-        wait_for("standby that follows it", lambda: any(server.is_standby() for server in servers))
+        wait_for(lambda: any(server.is_primary() for server in servers), "primary")
+        wait_for(lambda: any(server.is_standby() for server in servers), "standby that follows it")
         writer = Writer(python, (server.port for server in servers))
         stack.callback(writer.kill)
-        wait_for("row written", lambda: writer.acknowledged)
+        wait_for(lambda: writer.acknowledged, "row written")
         yield Show(store, servers, writer)
 
 

@@ -18,7 +18,8 @@ import pytest
 import yaml
 
 from tests.patroni.servers import HERE
-from tests.server.process import Serving, servers_in, wait_until
+from tests.server.process import Serving, servers_in
+from tests.support import wait_for
 
 LEADER = "/service/demo/leader"
 TTL_S = 30
@@ -29,7 +30,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
     with servers_in(tmp_path_factory.mktemp("store")) as servers:
         node = servers.start().ready()
         # A new leader publishes its client URLs a moment later.
-        wait_until(lambda: "clientURLs" in ask(node, "/v3/cluster/member/list", {})["members"][0])
+        wait_for(lambda: "clientURLs" in ask(node, "/v3/cluster/member/list", {})["members"][0])
         yield node
 
 

@@ -15,7 +15,8 @@ from tests.server.beside_etcd import Beside
 from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Api, Failed
 from tests.server.leasing import revoke_all
-from tests.server.process import Servers, Serving, servers_in, wait_until
+from tests.server.process import Servers, Serving, servers_in
+from tests.support import wait_for
 
 
 @pytest.fixture
@@ -46,7 +47,7 @@ def cluster() -> Iterator[LocalCluster]:
         cluster.up()
         for endpoint in cluster.endpoints.values():
             with closing(Api(endpoint)) as api:
-                wait_until(lambda api=api: version_of(api) == CLUSTER_VERSION)
+                wait_for(lambda api=api: version_of(api) == CLUSTER_VERSION)
         yield cluster
 
 

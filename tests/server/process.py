@@ -8,8 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -158,11 +157,3 @@ class Servers:
 def servers_in(directory: Path) -> Iterator[Servers]:
     with ExitStack() as stack:
         yield Servers(directory, stack)
-
-
-def wait_until(condition: Callable[[], object], *, timeout_s: float = WAIT_S) -> None:
-    """Poll until a condition holds."""
-    end = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < end, f"not within {timeout_s} s"
-        time.sleep(0.01)

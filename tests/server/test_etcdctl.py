@@ -18,7 +18,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.server.grpc_api import Api
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 pytestmark = pytest.mark.skipif(
     shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)"
@@ -254,7 +254,7 @@ def test_etcdctl_finds_all_members_through_one_endpoint(
         answer = node.call("etcdserverpb.Cluster", "MemberList", rpc_pb2.MemberListRequest())
         return all(member.clientURLs for member in answer.members)
 
-    wait_until(announced)
+    wait_for(announced)
     for command in ("status", "health", "hashkv"):
         printed = etcdctl(node.endpoint, "endpoint", command, "--cluster")
         assert printed.code == 0, printed

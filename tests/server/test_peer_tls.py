@@ -11,7 +11,8 @@ import pytest
 
 import raftkv
 from tests.certificate_files import Authority
-from tests.server.process import Servers, Serving, servers_in, wait_until
+from tests.server.process import Servers, Serving, servers_in
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -164,7 +165,7 @@ def test_a_running_cluster_can_switch_to_peer_tls(servers: Servers, tmp_path: Pa
             cluster.running[name].ready()
             client.put("secure", name)
 
-        wait_until(lambda: client.get("secure").text == "n3")
+        wait_for(lambda: client.get("secure").text == "n3")
 
 
 @pytest.mark.parametrize(

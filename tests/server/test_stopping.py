@@ -16,8 +16,9 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.drill_pb2 import BreakRequest, Fault
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving, wait_until
+from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving
 from tests.server.streaming import Stream
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -223,7 +224,7 @@ def test_a_write_error_of_the_state_stops_the_node_with_one_line(servers: Server
         acknowledged.append(key)
         return False
 
-    wait_until(write, timeout_s=60.0)
+    wait_for(write, timeout_s=60.0)
 
     line = serving.refusal()
     assert line.startswith("cannot commit: "), line

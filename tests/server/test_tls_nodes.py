@@ -19,10 +19,11 @@ from cryptography import x509
 from tests.certificate_files import Authority
 from tests.server.gateway.http import b64
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, Serving, servers_in, wait_until
+from tests.server.process import Servers, Serving, servers_in
 from tests.server.test_etcdctl import PATIENTLY
 from tests.server.tls_port import Caller
 from tests.server.watching import watching
+from tests.support import wait_for
 from tests.tls.command import command
 
 pytestmark = pytest.mark.long
@@ -207,7 +208,7 @@ def test_renewing_a_certificate_does_not_interrupt_a_watch(servers: Servers, ca:
 
         ca.issue("renewed", hosts=["127.0.0.1"], days=100)
 
-        wait_until(lambda: years_valid(port) > 0.2)
+        wait_for(lambda: years_valid(port) > 0.2)
         assert etcdctl(port, ca.file, "put", "k", "v").stdout == "OK\n"
         assert [key for _, key, _ in stream.events(1)] == [b"k"]
 

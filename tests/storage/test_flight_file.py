@@ -15,9 +15,8 @@ from raftkv.errors import StorageError
 from raftkv.storage import flight_file
 from raftkv.storage.files import OS_FILES, FileSystem
 from raftkv.storage.flight_file import FlightFile, read_lines
-from tests.server.process import wait_until
 from tests.storage.faulty_files import FaultyFiles
-from tests.support import WAIT_S
+from tests.support import WAIT_S, wait_for
 
 HEAD = b'{"kind": "record", "name": "n1"}'
 
@@ -53,7 +52,7 @@ def test_flight_records_are_on_disk_before_the_file_is_closed(tmp_path: Path) ->
 
     file.append(b"{}")
 
-    wait_until(lambda: b"{}" in read_or_nothing(tmp_path))
+    wait_for(lambda: b"{}" in read_or_nothing(tmp_path))
     assert file.close(WAIT_S)
 
 
@@ -140,7 +139,7 @@ def test_flight_records_are_written_later_when_the_disk_was_full(monkeypatch: py
 
     assert file.lines(1000) == numbered(1, 2), "they are in memory"
     is_full.clear()
-    wait_until(lambda: read_or_nothing(path, files)[-2:] == numbered(1, 2))
+    wait_for(lambda: read_or_nothing(path, files)[-2:] == numbered(1, 2))
     assert file.close(WAIT_S)
     assert read_lines(path, files) == [HEAD, *numbered(1, 2)]
 

@@ -23,11 +23,11 @@ from pathlib import Path
 
 from raftkv.lab.cluster import LocalCluster, logs
 from raftkv.lab.drill.traffic import Traffic
-from tests.failover.load import wait_until
 from tests.storage_faults import driver
 from tests.storage_faults.crash_points import attempt, count_calls
 from tests.storage_faults.faulty_serve import COMMAND, faults_path
 from tests.storage_faults.support import has_ended, last_word
+from tests.support import wait_for
 
 CALLS = ("fsync", "fdatasync", "pwrite64")
 WRITES_A_LIFE = 60
@@ -80,7 +80,7 @@ def fail_node(cluster: LocalCluster, traffic: Traffic, call: str, number: int, *
     before = traffic.counts.acknowledged
     cluster.start(wait=False)
     traffic.start()
-    wait_until(lambda: has_ended(cluster, name) or traffic.counts.acknowledged - before >= writes, "a life")
+    wait_for(lambda: has_ended(cluster, name) or traffic.counts.acknowledged - before >= writes, "a life")
     faults_path(cluster.data_path(name)).unlink()
     is_ended = has_ended(cluster, name)
     if is_ended:
@@ -107,7 +107,7 @@ def node_points(cluster: LocalCluster, summary: Summary, *, every: int) -> Itera
             for number in itertools.count(1, every):
                 try:
                     survived = 0 if fail_node(cluster, traffic, call, number) else survived + 1
-                except AssertionError as error:
+                except (AssertionError, TimeoutError) as error:
                     tail = logs.tail(cluster.log_path(cluster.names[0]), 5)
                     yield call, number, f"{error}; {tail}"
                     return

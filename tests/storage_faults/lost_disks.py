@@ -16,9 +16,10 @@ import tempfile
 from pathlib import Path
 
 from raftkv.lab.cluster import LocalCluster
-from tests.failover.load import load, wait_until, write
+from tests.failover.load import load, write
 from tests.failover.test_members import members
 from tests.failover.test_spares import KEEPING, voters
+from tests.support import wait_for
 
 
 def run(directory: Path, *, rounds: int, seed: int) -> None:
@@ -26,7 +27,7 @@ def run(directory: Path, *, rounds: int, seed: int) -> None:
     rng = random.Random(seed)
     with LocalCluster.create(directory, nodes=5, proxy=False, flags=KEEPING, with_reaper=True) as cluster:
         cluster.up()
-        wait_until(lambda: len(voters(cluster)) == 3, "two of five become spares")
+        wait_for(lambda: len(voters(cluster)) == 3, "two of five become spares")
         with load(cluster, writers=2) as traffic:
             for number in range(rounds):
                 lose(cluster, rng, f"round {number + 1} of seed {seed}")
@@ -46,7 +47,7 @@ def lose(cluster: LocalCluster, rng: random.Random, what: str) -> None:
         shutil.rmtree(cluster.data_path(name))
     cluster.start(killed, wait=False)
     cluster.wait_ready()  # Until an emptied node has returned as a learner, its former member still counts as a voter.
-    wait_until(
+    wait_for(
         lambda: len(members(cluster)) == 5 and len(voters(cluster)) == 3,
         f"{what}: three of five members vote",
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from raftkv.lab.cluster import LocalCluster, logs
-from tests.failover.load import wait_until
+from tests.support import wait_for
 
 _LOG_LINE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (DEBUG|INFO|WARNING|ERROR|CRITICAL)\s")
 
@@ -18,7 +18,7 @@ def last_word(cluster: LocalCluster, name: str) -> str:
     """Wait until a node has exited by itself, and return the one line that gives the reason. A traceback or any other
     output fails.
     """
-    wait_until(lambda: has_ended(cluster, name), f"{name} ends")
+    wait_for(lambda: has_ended(cluster, name), f"{name} ends")
     assert cluster.process_state(name) == "crashed", cluster.process_state(name)
     lines = logs.tail(cluster.log_path(name), 200, offset=cluster.state.nodes[name].log_offset)
     strange = [line for line in lines if not _LOG_LINE.match(line)]

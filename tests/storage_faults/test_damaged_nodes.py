@@ -14,12 +14,13 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
-from tests.failover.load import nodes_agree, wait_until, write
+from tests.failover.load import nodes_agree, write
 from tests.storage_faults.damage import Damage
 from tests.storage_faults.donor import FLAGS, MEMBER, copy_tree, fill
 from tests.storage_faults.places import Place, places_of
 from tests.storage_faults.small_serve import COMMAND
 from tests.storage_faults.support import has_ended, last_word
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -84,7 +85,7 @@ def test_a_node_with_a_damaged_file_names_it_or_serves_correct_data(cluster: Loc
                 copy_tree(tmp_path / "healthy", directory)
                 cluster.start([MEMBER])
             else:
-                wait_until(lambda: is_ready_or_ended(cluster), "the node starts")
+                wait_for(lambda: is_ready_or_ended(cluster), "the node starts")
                 assert not has_ended(cluster, MEMBER), (damage, cluster.log_tail(MEMBER))
             shutil.rmtree(tmp_path / "healthy")
             write(traffic, 5)

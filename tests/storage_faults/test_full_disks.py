@@ -10,10 +10,11 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster, logs
-from tests.failover.load import load, wait_until, write
+from tests.failover.load import load, write
 from tests.storage_faults.disks import Disk, disks_at, require_disks
 from tests.storage_faults.donor import copy_tree
 from tests.storage_faults.support import has_ended, last_word
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -115,7 +116,7 @@ def test_a_snapshot_that_the_receivers_full_disk_refused_is_sent_again(tmp_path:
         ballast = fill(disk, left=VALUES * VALUE_BYTES // 2)
         cluster.start(["n3"])
 
-        wait_until(lambda: has_said(cluster, "n3", "a snapshot could not be stored"), "n3 has no room")
+        wait_for(lambda: has_said(cluster, "n3", "a snapshot could not be stored"), "n3 has no room")
         assert cluster.process_state("n3") == "running"
         with load(cluster) as traffic:
             write(traffic, 100)
@@ -136,7 +137,7 @@ def test_a_leader_without_disk_space_makes_the_snapshot_later(tmp_path: Path) ->
         def is_told() -> bool:
             return any(has_said(cluster, name, "no snapshot could be made") for name in ("n1", "n2"))
 
-        wait_until(is_told, "the leader has no room")
+        wait_for(is_told, "the leader has no room")
         assert {cluster.process_state(name) for name in names} == {"running"}
         for ballast in ballasts:
             ballast.unlink()

@@ -12,10 +12,10 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
-from tests.failover.load import wait_until, write
+from tests.failover.load import write
 from tests.storage_faults.conftest import Start
 from tests.storage_faults.support import last_word
-from tests.support import copy_data_dir
+from tests.support import copy_data_dir, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -51,7 +51,7 @@ def test_a_member_whose_disk_was_emptied_does_not_vote_again(start_cluster: Star
     without these writes.
     """
     cluster = start_cluster()
-    wait_until(lambda: has_met_all(cluster, "n3", incarnation=1), "n3 meets the others")
+    wait_for(lambda: has_met_all(cluster, "n3", incarnation=1), "n3 meets the others")
     with writes_unknown_to(cluster, "n3"):
         shutil.rmtree(cluster.data_path("n1"))
 
@@ -72,7 +72,7 @@ def test_a_member_with_an_older_copy_of_its_disk_does_not_vote_again(
     cluster.stop(old)
     copy_data_dir(cluster.data_path(old), tmp_path / "copy")
     cluster.start([old])
-    wait_until(lambda: has_met_all(cluster, other, incarnation=2), f"{other} meets {old} again")
+    wait_for(lambda: has_met_all(cluster, other, incarnation=2), f"{other} meets {old} again")
     with writes_unknown_to(cluster, other):
         shutil.rmtree(cluster.data_path(old))
         copy_data_dir(tmp_path / "copy", cluster.data_path(old))

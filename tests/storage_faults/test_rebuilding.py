@@ -19,13 +19,14 @@ from raftkv.state.machine.successors import rebuilding
 from raftkv.storage import DataDir, Identity
 from raftkv.storage.set_aside import list_set_aside, set_aside
 from raftkv.transport.discovery import ask_for_roster, forward_change
-from tests.failover.load import nodes_agree, wait_until, write
+from tests.failover.load import nodes_agree, write
 from tests.storage_faults import lost_disks
 from tests.storage_faults.donor import FLAGS, copy_tree, fill
 from tests.storage_faults.places import places_of
 from tests.storage_faults.small_serve import COMMAND
 from tests.storage_faults.support import last_word
 from tests.storage_faults.test_damaged_nodes import REFUSED, damage_of
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -46,7 +47,7 @@ def voters(cluster: LocalCluster) -> dict[str, int]:
 def start_rebuilt(cluster: LocalCluster, name: str, old: dict[str, int]) -> None:
     """Start a member, and wait until it votes under a new ID."""
     cluster.start([name])
-    wait_until(lambda: voters(cluster).get(name, old[name]) != old[name], f"{name} votes again")
+    wait_for(lambda: voters(cluster).get(name, old[name]) != old[name], f"{name} votes again")
     assert len(voters(cluster)) == 3
 
 
@@ -117,7 +118,7 @@ def test_two_of_five_members_whose_disks_are_emptied_at_once_return(tmp_path: Pa
 
             cluster.start(lost)
 
-            wait_until(lambda: len(voters(cluster)) == 5, "all members vote")
+            wait_for(lambda: len(voters(cluster)) == 5, "all members vote")
             assert {name for name, member in voters(cluster).items() if member != old[name]} == set(lost)
             write(traffic, 20)
             traffic.stop()

@@ -59,13 +59,13 @@ def cluster_versions(endpoints: Iterable[str]) -> set[int]:
 
 def wait_for_cluster_version(endpoints: Iterable[str], version: int) -> None:
     asked = list(endpoints)
-    wait_for(f"cluster version {version}", lambda: cluster_versions(asked) == {version}, timeout_s=DEADLINE_S)
+    wait_for(lambda: cluster_versions(asked) == {version}, f"cluster version {version}", timeout_s=DEADLINE_S)
 
 
 def wait_for_log(cluster: LocalCluster, name: str, text: str) -> None:
     """Wait until a node has logged this text since its last start."""
     path, offset = cluster.log_path(name), cluster.state.nodes[name].log_offset
-    wait_for(f"{text!r} in the log of {name}", lambda: text in logs.read_from(path, offset), timeout_s=DEADLINE_S)
+    wait_for(lambda: text in logs.read_from(path, offset), f"{text!r} in the log of {name}", timeout_s=DEADLINE_S)
 
 
 def target_of(cluster: LocalCluster) -> Target:
@@ -112,7 +112,7 @@ def make_leader(cluster: LocalCluster, name: str) -> None:
                 kv.move_leader(member_id, endpoint=cluster.endpoint(leader), timeout=10)
         return leader == name
 
-    wait_for(f"leadership of {name}", leads, timeout_s=DEADLINE_S)
+    wait_for(leads, f"leadership of {name}", timeout_s=DEADLINE_S)
 
 
 def assert_same_data(cluster: LocalCluster) -> None:
@@ -120,8 +120,8 @@ def assert_same_data(cluster: LocalCluster) -> None:
     with connect(cluster) as kv:
         revision = kv.put("compared", "").revision
     wait_for(
-        f"revision {revision} on all nodes",
         lambda: all(status_of(endpoint).header.revision >= revision for endpoint in cluster.endpoints.values()),
+        f"revision {revision} on all nodes",
         timeout_s=DEADLINE_S,
     )
     hashes = common_hash(cluster.endpoints, cluster.tls, deadline_s=DEADLINE_S)

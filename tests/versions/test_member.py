@@ -50,7 +50,7 @@ def endpoint_of(home: Path) -> str:
 def fill(homes: Sequence[Path], released: Version) -> list[Contents]:
     """Wait until all hosts vote, write keys of every kind, and return the contents of each member."""
     with raftkv.connect(endpoint_of(homes[0]), timeout=DEADLINE_S) as kv:
-        wait_for("vote of every host", lambda: sum(not one.is_learner for one in kv.members()) == len(homes))
+        wait_for(lambda: sum(not one.is_learner for one in kv.members()) == len(homes), "vote of every host")
     wait_for_cluster_version(map(endpoint_of, homes), released.cluster_version)
     write_keys(released, endpoint_of(homes[0]))
     return all_contents(homes)
@@ -89,9 +89,9 @@ def test_a_current_application_replaces_the_running_member_of_a_release(
 
         with today.run("application.py", home) as newer:
             wait_until_ready(newer)
-            wait_for("end of the old member", lambda: not old.alive)
+            wait_for(lambda: not old.alive, "end of the old member")
             with raftkv.connect(endpoint_of(home), timeout=DEADLINE_S) as kv:
-                wait_for("end of the replacement", lambda: not kv.exists(REPLACING_KEY))
+                wait_for(lambda: not kv.exists(REPLACING_KEY), "end of the replacement")
             assert str(released.directory) not in Path(f"/proc/{member_of(home).pid}/environ").read_text()
             found = contents_of(endpoint_of(home))
 

@@ -31,7 +31,7 @@ def test_a_member_with_an_emptied_disk_is_rebuilt_by_members_of_another_version(
     cluster.start(["n3"])
 
     wait_for_log(cluster, "n3", "has caught up, and votes again")
-    wait_for("three voters", lambda: voters(cluster) == {"n1", "n2", "n3"})
+    wait_for(lambda: voters(cluster) == {"n1", "n2", "n3"}, "three voters")
     assert_same_data(cluster)
     after = identities(cluster)
     cluster_id, member_id = after.pop("n3")

@@ -50,7 +50,7 @@ def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_eve
 
     with connect(cluster) as kv:
         with kv.every(1, tick, name="ticks", missed="all"):
-            wait_for("six runs", lambda: kv.count(prefix="runs/") >= 6)
+            wait_for(lambda: kv.count(prefix="runs/") >= 6, "six runs")
         runs = list(kv.range(prefix="runs/"))
 
     periods = [int(run.name.removeprefix("runs/")) for run in runs]

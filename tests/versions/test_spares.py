@@ -34,14 +34,14 @@ def spare_of(cluster: LocalCluster) -> str:
         spares = set(cluster.names) - voters(cluster)
         return len(spares) == 1
 
-    wait_for("spare", has_one_spare)
+    wait_for(has_one_spare, "spare")
     return spares.pop()
 
 
 def lose(cluster: LocalCluster, voter: str) -> None:
     """Kill a voter, wait until the spare has replaced it, and start it again."""
     cluster.kill(voter)
-    wait_for(f"replacement of {voter}", lambda: voters(cluster) == set(cluster.names) - {voter})
+    wait_for(lambda: voters(cluster) == set(cluster.names) - {voter}, f"replacement of {voter}")
     with connect(cluster) as kv:
         kv.put(f"without/{voter}", "")
     cluster.start([voter])

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.long, since("55c204a")]
 
 
 def wait_until_redundant(pair: LocalCluster) -> None:
-    wait_for("pair that may lose either node", lambda: both_may_fail(pair))
+    wait_for(lambda: both_may_fail(pair), "pair that may lose either node")
 
 
 def fail_over(pair: LocalCluster, leader: str) -> None:

@@ -80,4 +80,4 @@ def test_users_cannot_be_added_before_all_members_support_them(
         assert done.returncode != 0
         return done.stderr.rstrip().endswith("too old or unreachable: n3")
 
-    wait_for("refusal that names n3", is_refused_because_of_n3)
+    wait_for(is_refused_because_of_n3, "refusal that names n3")

@@ -14,7 +14,8 @@ from raftkv.net.certificates import make_self_signed
 from tests.cli.conftest import Command, Outcome
 from tests.diagnosis.doctor.apart_serve import COMMAND
 from tests.failover.conftest import PATIENT
-from tests.server.process import WAIT_S, wait_until
+from tests.server.process import WAIT_S
+from tests.support import wait_for
 
 pytestmark = pytest.mark.usefixtures("busy_host")
 
@@ -31,7 +32,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 @pytest.fixture
 def cluster(running: LocalCluster, raftkv: Command) -> LocalCluster:
     """The same cluster, when it is healthy and its nodes have connected to each other."""
-    wait_until(lambda: is_connected(ask(raftkv, running, "--json")))
+    wait_for(lambda: is_connected(ask(raftkv, running, "--json")))
     return running
 
 
@@ -92,7 +93,7 @@ def test_doctor_names_an_unknown_member(raftkv: Command, cluster: LocalCluster) 
 def test_doctor_forbids_stopping_a_node_while_one_of_three_is_missing(raftkv: Command, cluster: LocalCluster) -> None:
     cluster.kill("n3")
     try:
-        wait_until(lambda: checks(ask(raftkv, cluster, "--json")) == ["quorum"])
+        wait_for(lambda: checks(ask(raftkv, cluster, "--json")) == ["quorum"])
         outcome, n1, n3 = (ask(raftkv, cluster, *flags) for flags in ((), ("--may-stop=n1",), ("--may-stop=n3",)))
     finally:
         cluster.start(["n3"])
@@ -121,7 +122,7 @@ def test_doctor_does_not_call_a_member_with_an_untrusted_certificate_missing(raf
         files = cluster.certificates
         assert files is not None
         flags = (f"--cacert={files.ca}", f"--cert={files.client[0]}", f"--key={files.client[1]}")
-        wait_until(lambda: checks(ask(raftkv, cluster, *flags, "--json")) == ["access"])
+        wait_for(lambda: checks(ask(raftkv, cluster, *flags, "--json")) == ["access"])
         outcome, n1 = (ask(raftkv, cluster, *flags, *more) for more in ((), ("--may-stop=n1",)))
 
     what, _, mend = outcome.out.decode().splitlines()
@@ -144,12 +145,12 @@ def test_doctor_distinguishes_a_wrong_peer_url_and_a_member_never_started(
         assert raftkv(endpoints, "member", "update", node, f"--peer-urls=http://{dead_endpoint}").code == 0
         cluster.stop(name)
         cluster.start([name], wait=False)
-        wait_until(lambda: "member update" in ask(raftkv, cluster).out.decode())
+        wait_for(lambda: "member update" in ask(raftkv, cluster).out.decode())
         mistyped = ask(raftkv, cluster).out.decode()
 
         cluster.stop(name)
         raftkv(endpoints, "member", "replace", name, "--wait", "100ms")
-        wait_until(lambda: "the new member" in ask(raftkv, cluster).out.decode())
+        wait_for(lambda: "the new member" in ask(raftkv, cluster).out.decode())
         replaced = ask(raftkv, cluster).out.decode()
 
     assert f"http://{dead_endpoint}: connection refused" in mistyped
@@ -164,7 +165,7 @@ def test_doctor_reports_members_on_the_same_host_and_in_the_same_zone(raftkv: Co
     with LocalCluster.temporary(proxy=False, flags=(*PATIENT, "--zone", "rack 1"), parent=tmp_path) as cluster:
         cluster.up()
         # Members on one host are always in one zone, so that is no finding of its own.
-        wait_until(lambda: checks(ask(raftkv, cluster, "--json")) == ["machine"])
+        wait_for(lambda: checks(ask(raftkv, cluster, "--json")) == ["machine"])
         outcome = ask(raftkv, cluster)
 
     assert outcome.code == 2
@@ -175,7 +176,7 @@ def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) 
     flags = (*PATIENT, "--zone", "rack 1")
     with LocalCluster.temporary(command=COMMAND, proxy=False, flags=flags, parent=tmp_path) as cluster:
         cluster.up()
-        wait_until(lambda: checks(ask(raftkv, cluster, "--json")) == ["zone"])
+        wait_for(lambda: checks(ask(raftkv, cluster, "--json")) == ["zone"])
         outcome = ask(raftkv, cluster)
 
     assert b"rack 1" in outcome.out

@@ -12,7 +12,7 @@ from raftkv.lab.cluster import LocalCluster
 from tests.cli.conftest import Command
 from tests.diagnosis.doctor.apart_serve import COMMAND
 from tests.failover.conftest import PATIENT
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -39,12 +39,12 @@ def test_following_the_advice_of_doctor_makes_an_old_cluster_healthy(raftkv: Com
         def findings() -> list[str]:
             return [finding["check"] for finding in json.loads(raftkv(*endpoints, "doctor", "--json").out)["findings"]]
 
-        wait_until(lambda: findings() == ["backup", "drill"])
+        wait_for(lambda: findings() == ["backup", "drill"])
         first = f"--endpoints={next(iter(cluster.endpoints.values()))}"
         assert raftkv(first, "snapshot", "save", str(tmp_path / "backup")).code == 0
-        wait_until(lambda: findings() == ["drill"])
+        wait_for(lambda: findings() == ["drill"])
         assert raftkv(*endpoints, "drill", "--fault", "transfer").code == 0
-        wait_until(lambda: findings() == [])
+        wait_for(lambda: findings() == [])
         cluster.stop(*cluster.names)
         cluster.up()
-        wait_until(lambda: findings() == [])  # The nodes have recorded it.
+        wait_for(lambda: findings() == [])  # The nodes have recorded it.

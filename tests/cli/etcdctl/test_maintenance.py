@@ -17,7 +17,7 @@ from raftkv.errors import DeadlineExceeded
 from raftkv.net.caller import Caller
 from raftkv.pb import rpc_pb2
 from tests.cli.conftest import Command, Etcd, etcdctl
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 
 def raise_alarms(server: Etcd, *alarms: tuple[int, rpc_pb2.AlarmType]) -> None:
@@ -172,7 +172,7 @@ def test_an_interrupted_snapshot_save_leaves_no_file(tmp_path: Path) -> None:
         endpoint = "{}:{}".format(*silent.getsockname())
         command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "snapshot", "save", str(tmp_path / "saved")]
         with subprocess.Popen(command, stderr=subprocess.PIPE) as saving:
-            wait_until(lambda: list(tmp_path.iterdir()))
+            wait_for(lambda: list(tmp_path.iterdir()))
             saving.terminate()
             saving.communicate(timeout=30)
 

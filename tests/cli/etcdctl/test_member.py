@@ -25,7 +25,7 @@ from raftkv.version import CLUSTER_VERSION
 from tests.cli.conftest import Command, Etcd, Outcome, etcdctl
 from tests.cli.etcdctl.test_differential import normalised
 from tests.cli.test_rpc import listening
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 URL, OTHER = "http://127.0.0.1:7001", "http://127.0.0.1:7002"
 
@@ -205,7 +205,7 @@ def start_when_added(cluster: LocalCluster, name: str, endpoints: str) -> None:
         listed = etcdctl("--endpoints", endpoints, "member", "list").out.decode()
         return any("unstarted" in line and url in line for line in listed.splitlines())
 
-    wait_until(is_added)
+    wait_for(is_added)
     cluster.make_empty(name)
     cluster.start([name])
 
@@ -246,7 +246,7 @@ def test_member_replace_removes_nothing_if_there_are_too_many_learners(cluster: 
     endpoints = ",".join(cluster.endpoints.values())
     with connect(endpoints) as kv:
         raised = b'"clusterVersion":%d' % CLUSTER_VERSION
-        wait_until(lambda: raised in raftkv("--endpoints", endpoints, "member", "list", "-w", "json").out)
+        wait_for(lambda: raised in raftkv("--endpoints", endpoints, "member", "list", "-w", "json").out)
         learners = [kv.add_member(f"http://127.0.0.1:{port}", learner=True) for port in range(1, 9)]
         before = kv.members()
 

@@ -10,7 +10,8 @@ import sys
 import pytest
 
 import raftkv
-from tests.server.process import Servers, Serving, servers_in, wait_until
+from tests.server.process import Servers, Serving, servers_in
+from tests.support import wait_for
 
 
 @pytest.fixture
@@ -36,7 +37,7 @@ def test_two_nodes_join_a_single_one_at_the_same_time_and_become_voters(servers)
 
         joined = [start(servers, name, "--join", first.endpoint) for name in ("n2", "n3")]
 
-        wait_until(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
+        wait_for(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
         assert sorted(member.name for member in kv.members()) == ["n1", "n2", "n3"]
         with raftkv.connect(joined[0].ready().endpoint) as other:
             assert other.get("k", serializable=True).text == "v"
@@ -47,7 +48,7 @@ def test_a_node_that_joined_stays_the_same_member_when_it_is_restarted_with_othe
     first = start(servers, "n1").ready()
     second = start(servers, "n2", "--join", first.endpoint).ready()
     with raftkv.connect(first.endpoint) as kv:
-        wait_until(lambda: not any(member.is_learner for member in kv.members()))
+        wait_for(lambda: not any(member.is_learner for member in kv.members()))
         members = kv.members()
         peer_url = next(member.peer_urls[0] for member in members if member.name == "n2")
         second.stop()
@@ -114,7 +115,7 @@ def test_a_node_that_joined_returns_after_its_database_was_damaged(servers):
     first = start(servers, "n1").ready()
     others = {name: start(servers, name, "--join", first.endpoint).ready() for name in ("n2", "n3")}
     with raftkv.connect(first.endpoint, timeout=20.0) as kv:
-        wait_until(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
+        wait_for(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
         old = {member.name: member for member in kv.members()}
         others["n3"].stop()
         damage_database(others["n3"].data_dir)
@@ -125,8 +126,8 @@ def test_a_node_that_joined_returns_after_its_database_was_damaged(servers):
             *("--listen-peer-urls", old["n3"].peer_urls[0]),
         )
 
-        wait_until(lambda: {member.name for member in kv.members() if member not in old.values()} == {"n3"})
-        wait_until(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
+        wait_for(lambda: {member.name for member in kv.members() if member not in old.values()} == {"n3"})
+        wait_for(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
         why = [sys.executable, "-m", "raftkv", "--endpoints", others["n3"].endpoint, "why", "--json"]
         told = json.loads(subprocess.run(why, capture_output=True, check=True).stdout)
         assert any("n3 returned without its data" in one["summary"] for one in told["exchanges"]), told
@@ -143,7 +144,7 @@ def test_the_first_node_finds_the_others_again_after_it_has_lost_its_data(server
     first = start(servers, "n1", "--voters", "3").ready()
     others = [start(servers, name, "--join", first.endpoint).ready() for name in ("n2", "n3")]
     with raftkv.connect(",".join(one.endpoint for one in others), timeout=20.0) as kv:
-        wait_until(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
+        wait_for(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
         kv.put("k", "v")
         urls = next(member for member in kv.members() if member.name == "n1")
         first.stop()
@@ -154,5 +155,5 @@ def test_the_first_node_finds_the_others_again_after_it_has_lost_its_data(server
 
         with raftkv.connect(first.endpoint, timeout=20.0) as again:
             assert again.get("k").text == "v"
-        wait_until(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
+        wait_for(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
         assert urls.id not in {member.id for member in kv.members()}

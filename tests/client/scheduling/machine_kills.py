@@ -104,7 +104,7 @@ def run_through_kills(cluster: LocalCluster, *, kills: int, seed: int) -> Runs:
         try:
             for machine in machines:
                 machine.start_workers()
-            wait_for("first run", lambda: kv.count(prefix="done/"))
+            wait_for(lambda: kv.count(prefix="done/"), "first run")
             for _ in range(kills):
                 time.sleep(2 + choose.random())  # At any moment of a period.
                 last = next(iter(kv.range(prefix="done/", sort="mod_revision", descending=True, limit=1)))
@@ -112,7 +112,7 @@ def run_through_kills(cluster: LocalCluster, *, kills: int, seed: int) -> Runs:
                 killed_at.append(int(time.time()))
                 machine.kill()
                 following = _key(killed_at[-1] + 2)
-                wait_for("run after a kill", lambda following=following: following in kv)  # type: ignore[misc]
+                wait_for(lambda following=following: following in kv, "run after a kill")  # type: ignore[misc]
                 machine.restart()
         finally:
             for machine in machines:

@@ -370,7 +370,7 @@ def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog
     may_end = threading.Event()
 
     with raftkv.connect(node) as kv, kv.every(1, lambda _: may_end.wait(WAIT_S), name=name):
-        wait_for("warning", lambda: "has not ended after 1 s" in caplog.text, timeout_s=WAIT_S)
+        wait_for(lambda: "has not ended after 1 s" in caplog.text, "warning", timeout_s=WAIT_S)
         may_end.set()
 
     assert f"run {name}@" in caplog.text

@@ -124,7 +124,7 @@ class LeaderMover:
     def phase(self, text: str) -> None:
         if "before the fault" in text:
             first = require_healthy(self._target, WAIT_S)
-            wait_for("new leader", lambda: self._move_from(first))
+            wait_for(lambda: self._move_from(first), "new leader")
 
     def _move_from(self, first: str) -> bool:
         with suppress(DrillError):  # On a busy host, a transfer can time out.
@@ -196,7 +196,7 @@ def test_a_drill_fails_if_the_killed_node_does_not_restart(begin: Begin, tmp_pat
     with LocalCluster.create(tmp_path / "cluster", proxy=False, with_reaper=True, flags=flags) as cluster:
         cluster.up()
         for name in cluster.names:  # A running node does not need the file, and writes it only until it has a leader.
-            wait_for("first term", lambda name=name: DataDir.first_term_in(cluster.data_path(name)))
+            wait_for(lambda name=name: DataDir.first_term_in(cluster.data_path(name)), "first term")
             (cluster.data_path(name) / FORMAT_FILE).unlink()
         process = begin(
             "--local", str(cluster.directory), "--fault", "crash", "--fault", "transfer", *PATIENCE, "--json"

@@ -19,7 +19,7 @@ from raftkv.diagnosis.drill_result import KEY, DrillResult
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.members import replace_member
 from raftkv.lab.drill.schedule import due_at, parse_window
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 HOUR_S, DAY_S = 3600.0, 86_400.0
 
@@ -67,8 +67,8 @@ def test_only_one_of_two_schedulers_drills_and_all_nodes_record_the_time(tmp_pat
         logs = [tmp_path / "first.log", tmp_path / "second.log"]
         with drilling(cluster, logs[0]) as first, drilling(cluster, logs[1]) as second:
             for endpoint in cluster.endpoints.values():
-                wait_until(lambda at=endpoint: passed_at(at) > began, timeout_s=120)  # type: ignore[misc]
-            wait_until(lambda: any("the next drill is due on" in log.read_text() for log in logs))
+                wait_for(lambda at=endpoint: passed_at(at) > began, timeout_s=120)  # type: ignore[misc]
+            wait_for(lambda: any("the next drill is due on" in log.read_text() for log in logs))
             for driller in (first, second):
                 driller.send_signal(signal.SIGTERM)
             codes = [driller.wait(60) for driller in (first, second)]
@@ -86,11 +86,11 @@ def test_a_scheduled_drill_includes_members_added_since_its_start(tmp_path: Path
         with raftkv.connect(",".join(cluster.endpoints.values())) as kv:
             kv.put(KEY, DrillResult(at=time.time(), passed=True).to_bytes())
             with drilling(cluster, log) as driller:
-                wait_until(lambda: "the next drill is due on" in log.read_text())
+                wait_for(lambda: "the next drill is due on" in log.read_text())
                 _, newcomer = replace_member(cluster, follower)
-                wait_until(lambda: leads(cluster, kv, newcomer))
+                wait_for(lambda: leads(cluster, kv, newcomer))
                 kv.delete(KEY)  # Without a last drill, the next one is due.
-                wait_until(lambda: kv.get(KEY) or driller.poll() is not None, timeout_s=120)
+                wait_for(lambda: kv.get(KEY) or driller.poll() is not None, timeout_s=120)
 
     assert "transfer 1: no write for" in log.read_text()
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from tests.server.gateway.http import Http
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -21,7 +21,7 @@ def test_only_root_may_run_a_drill(tmp_path: Path) -> None:
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()
         http = Http(f"http://{cluster.endpoint('n1')}")
-        wait_until(lambda: http.post("/v3/auth/user/add", ROOT).status == 200)
+        wait_for(lambda: http.post("/v3/auth/user/add", ROOT).status == 200)
         assert http.post("/v3/auth/role/add", {"name": "root"}).status == 200
         assert http.post("/v3/auth/user/grant", {"user": "root", "role": "root"}).status == 200
         assert http.post("/v3/auth/enable", {}).status == 200

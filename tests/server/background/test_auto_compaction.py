@@ -13,7 +13,7 @@ from raftkv.errors import Compacted
 from raftkv.lab.cluster import LocalCluster
 from raftkv.server.background.compaction import AutoCompaction, ByRevision, BySize, Periodic, Plan, compaction_plans
 from tests.node.support import member
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 HOUR = 3600
 
@@ -152,11 +152,11 @@ def test_automatic_compaction_continues_after_a_failover() -> None:
                 return False
 
             first = kv.put("k", "1").revision
-            wait_until(lambda: is_forgotten(first))
+            wait_for(lambda: is_forgotten(first))
             cluster.kill(cluster.wait_for_leader())
             second = kv.put("k", "2").revision
             assert kv.get("k", revision=second).text == "2"
-            wait_until(lambda: is_forgotten(second))
+            wait_for(lambda: is_forgotten(second))
 
         lines = [line for name in cluster.names for line in cluster.log_path(name).read_text().splitlines()]
     done = [line.rpartition("before revision ")[2] for line in lines if "is compacted" in line]

@@ -12,7 +12,8 @@ from raftkv.pb import rpc_pb2, store_pb2
 from tests.server.beside_etcd import Beside, delete_op, put_op, range_op, txn_op
 from tests.server.grpc_api import Api, Failed
 from tests.server.leasing import granted, keeping_alive, lease
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
+from tests.support import wait_for
 
 RangeRequest = rpc_pb2.RangeRequest
 Compare = rpc_pb2.Compare
@@ -178,7 +179,7 @@ def test_a_key_may_be_as_large_as_a_request(node: Api, size: int) -> None:
     key = b"K" * size
 
     # Only when the cluster version allows it, soon after the start.
-    wait_until(lambda: not isinstance(node.put(key, b"v"), Failed))
+    wait_for(lambda: not isinstance(node.put(key, b"v"), Failed))
     answer = node.kv(rpc_pb2.TxnRequest(success=[put_op(rpc_pb2.PutRequest(key=key))]))
 
     assert answer.succeeded

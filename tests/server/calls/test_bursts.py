@@ -19,7 +19,8 @@ from raftkv.pb.services import methods
 from raftkv.server.calls.long_reads import UNTAKEN_BYTES_MAX
 from tests.server.bursts import burst, memory_bytes
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Serving, servers_in, wait_until
+from tests.server.process import Serving, servers_in
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -155,4 +156,4 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
 
         assert_answers_others(large)
         assert memory_bytes(large.process.pid) < MEMORY_BYTES_MAX
-    wait_until(lambda: memory_bytes(large.process.pid) < UNTAKEN_BYTES_MAX / 2)  # The memory returns to the system.
+    wait_for(lambda: memory_bytes(large.process.pid) < UNTAKEN_BYTES_MAX / 2)  # The memory returns to the system.

@@ -12,9 +12,10 @@ from raftkv.pb import health_pb2, lock_pb2, rpc_pb2
 from tests.server.calls_counted import calls_under_way
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
-from tests.server.process import Servers, Serving, wait_until
+from tests.server.process import Servers, Serving
 from tests.server.streaming import Stream
 from tests.server.watching import watching
+from tests.support import wait_for
 
 LOCK = "v3lockpb.Lock"
 HEALTH = "/grpc.health.v1.Health/Watch"
@@ -40,19 +41,19 @@ def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(alone: Serv
 
     assert ended.code == "DEADLINE_EXCEEDED"
     assert 0.3 < time.monotonic() - began < 10.0
-    wait_until(lambda: calls_under_way(alone.endpoint, "Lock") == 0)
-    wait_until(lambda: queue_of(api, held) == 1)
+    wait_for(lambda: calls_under_way(alone.endpoint, "Lock") == 0)
+    wait_for(lambda: queue_of(api, held) == 1)
 
 
 def test_a_cancelled_grpc_call_releases_its_resources(alone: Serving, api: Api, held: bytes) -> None:
     lock = api.channel.unary_unary("/v3lockpb.Lock/Lock")
     waiting = lock.future(lock_pb2.LockRequest(name=held).SerializeToString())
-    wait_until(lambda: queue_of(api, held) == 2)
+    wait_for(lambda: queue_of(api, held) == 2)
 
     waiting.cancel()
 
-    wait_until(lambda: calls_under_way(alone.endpoint, "Lock") == 0)
-    wait_until(lambda: queue_of(api, held) == 1)
+    wait_for(lambda: calls_under_way(alone.endpoint, "Lock") == 0)
+    wait_for(lambda: queue_of(api, held) == 1)
 
 
 def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: Serving) -> None:
@@ -83,7 +84,7 @@ def test_an_oversized_message_ends_its_stream_for_client_and_server(alone: Servi
         stream.send(bytes(20 * MEGABYTE))
         assert stream.next().code == "RESOURCE_EXHAUSTED"
 
-        wait_until(lambda: calls_under_way(alone.endpoint, "Watch") == 0)
+        wait_for(lambda: calls_under_way(alone.endpoint, "Watch") == 0)
 
 
 @pytest.mark.parametrize("path", ["/etcdserverpb.KV/Nothing", "/etcdserverpb.KV/100%", "/nobody.Knows/This"])

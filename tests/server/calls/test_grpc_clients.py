@@ -17,7 +17,8 @@ from tests.server.calls_counted import calls_ended, calls_under_way
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 from tests.server.leasing import granted
-from tests.server.process import WAIT_S, Servers, Serving, wait_until
+from tests.server.process import WAIT_S, Servers, Serving
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -85,7 +86,7 @@ def test_unread_grpc_responses_are_limited_and_block_no_other_client(alone: Serv
     with speaking_http2(alone.endpoint) as client:
         ended = calls_ended(alone.endpoint, "Range")
         client.ask_often("/etcdserverpb.KV/Range", request, 20)  # More than the sockets' buffers hold.
-        wait_until(lambda: calls_ended(alone.endpoint, "Range") == ended + 20)
+        wait_for(lambda: calls_ended(alone.endpoint, "Range") == ended + 20)
         before = resident_mib(alone)
         client.ask_often("/etcdserverpb.KV/Range", request, 400)
         for _ in range(20):
@@ -125,11 +126,11 @@ def test_the_node_ends_the_streams_of_a_killed_client(alone: Serving, api: Api) 
         for command in commands
     ]
     for method in ("Watch", "LeaseKeepAlive"):
-        wait_until(lambda method=method: calls_under_way(alone.endpoint, method) == 1)
+        wait_for(lambda method=method: calls_under_way(alone.endpoint, method) == 1)
 
     for client in clients:
         client.kill()
         client.wait()
 
     for method in ("Watch", "LeaseKeepAlive"):
-        wait_until(lambda method=method: calls_under_way(alone.endpoint, method) == 0)
+        wait_for(lambda method=method: calls_under_way(alone.endpoint, method) == 0)

@@ -12,7 +12,8 @@ from raftkv.version import CLUSTER_VERSION
 from tests.server.conftest import etcd_endpoint as etcd_endpoint
 from tests.server.gateway.http import Both, Http
 from tests.server.grpc_api import Api
-from tests.server.process import Servers, servers_in, wait_until
+from tests.server.process import Servers, servers_in
+from tests.support import wait_for
 
 
 @pytest.fixture(scope="package")
@@ -21,7 +22,7 @@ def cluster() -> Iterator[LocalCluster]:
     with LocalCluster.temporary(nodes=1, proxy=False, gateway=True) as cluster:
         cluster.up()
         http = Http(cluster.http_url("n1"))
-        wait_until(lambda: http.get("/version").json["raftkvcluster"] == str(CLUSTER_VERSION))
+        wait_for(lambda: http.get("/version").json["raftkvcluster"] == str(CLUSTER_VERSION))
         yield cluster
 
 

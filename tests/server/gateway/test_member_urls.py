@@ -8,7 +8,8 @@ from typing import Any
 
 import raftkv
 from tests.server.gateway.http import Http
-from tests.server.process import servers_in, wait_until
+from tests.server.process import servers_in
+from tests.support import wait_for
 
 NAMES = ("n1", "n2")
 
@@ -29,9 +30,9 @@ def test_members_listed_over_json_have_their_json_urls(tmp_path: Path) -> None:
             node.ready()
 
         with raftkv.connect(grpc[0]) as kv:
-            wait_until(lambda: sorted(url for member in kv.members() for url in member.client_urls) == sorted(grpc))
+            wait_for(lambda: sorted(url for member in kv.members() for url in member.client_urls) == sorted(grpc))
         for url in http:
-            wait_until(lambda url=url: urls_told(url) == sorted(http))
+            wait_for(lambda url=url: urls_told(url) == sorted(http))
         assert urls_on_page(http[0]) == sorted(http), "where a page goes on whose node is lost"
         nodes[1].kill()
 

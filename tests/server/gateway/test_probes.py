@@ -7,7 +7,8 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION, __version__
 from tests.server.gateway.http import Http
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
+from tests.support import wait_for
 
 READY = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n"  # The text of etcd 3.6
 
@@ -44,7 +45,7 @@ def test_a_node_without_a_quorum_is_live_but_not_ready(servers: Servers) -> None
     servers.alone_of_three("--listen-client-http-urls", url).ready()
     http = Http(url)
 
-    wait_until(lambda: http.get("/health").status == 503)
+    wait_for(lambda: http.get("/health").status == 503)
     health = http.get("/health")
     assert (health.text, health.content_type) == (
         '{"health":"false","reason":"RAFT NO LEADER"}\n',
@@ -77,11 +78,11 @@ def test_the_cluster_version_is_reported_without_a_leader() -> None:
         cluster.start()
         cluster.wait_for_leader()
         http = Http(cluster.http_url("n1"))
-        wait_until(lambda: http.get("/health").status == 200)
-        wait_until(lambda: http.get("/version").json["raftkvcluster"] == str(CLUSTER_VERSION))
+        wait_for(lambda: http.get("/health").status == 200)
+        wait_for(lambda: http.get("/version").json["raftkvcluster"] == str(CLUSTER_VERSION))
         for name in ("n2", "n3"):
             cluster.kill(name)
-        wait_until(lambda: http.get("/health").status == 503)
+        wait_for(lambda: http.get("/health").status == 503)
         versions = [http.get("/version").json["etcdcluster"]]
         cluster.stop("n1")  # After a kill, the state may lack the last second.
         cluster.start(["n1"])

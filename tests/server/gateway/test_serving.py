@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.server.gateway.http import Http, b64
-from tests.server.process import Servers, Serving, servers_in, wait_until
+from tests.server.process import Servers, Serving, servers_in
+from tests.support import wait_for
 
 
 def started(servers: Servers) -> tuple[Serving, list[Http]]:
@@ -33,7 +34,7 @@ def test_the_metrics_port_serves_only_metrics_and_probes(
     metrics = shared[2][2]
 
     assert metrics.get("/metrics").status == 200
-    wait_until(lambda: metrics.get("/health").json == {"health": "true", "reason": ""})
+    wait_for(lambda: metrics.get("/health").json == {"health": "true", "reason": ""})
     for path in ("/livez", "/livez/serializable_read", "/readyz", "/readyz/data_corruption"):
         assert metrics.get(path).text == "ok\n"
     for path in ("/version", "/v3/kv/range", "/"):

@@ -13,7 +13,7 @@ import pytest
 from raftkv.pb import rpc_pb2
 from raftkv.server.gateway.routes import routes
 from tests.server.gateway.http import Both, Http, b64
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 
 def create(key: bytes, **options: Any) -> str:
@@ -116,12 +116,12 @@ def result_of(file: Any) -> Any:
 
 
 def test_a_json_watch_ends_when_its_client_disconnects(ours: Http) -> None:
-    wait_until(lambda: watchers(ours) == 0)  # The watches of other tests have ended.
+    wait_for(lambda: watchers(ours) == 0)  # The watches of other tests have ended.
     with ours.open("POST", "/v3/watch", create(b"stream/gone")) as response:
         response.readline()
         assert watchers(ours) == 1
 
-    wait_until(lambda: watchers(ours) == 0)
+    wait_for(lambda: watchers(ours) == 0)
 
 
 def test_clients_that_disconnect_from_busy_json_streams_leave_nothing_behind(
@@ -133,7 +133,7 @@ def test_clients_that_disconnect_from_busy_json_streams_leave_nothing_behind(
             for _ in range(3 * number):
                 ours.put_key(b"stream/broken", b"x" * 100_000)
 
-    wait_until(lambda: watchers(ours) == 0)
+    wait_for(lambda: watchers(ours) == 0)
     assert not [line for line in cluster_log if "Traceback" in line or "ERROR" in line]
 
 

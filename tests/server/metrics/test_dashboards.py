@@ -10,7 +10,7 @@ from pathlib import Path
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 ON_DASHBOARDS = [
     "etcd_debugging_mvcc_db_compaction_keys_total",
@@ -85,4 +85,4 @@ def test_every_metric_of_etcds_dashboards_is_there_and_moves(tmp_path: Path) -> 
             after = totals(node)
             return {name for name in ON_DASHBOARDS if after[name] == before[name] and not any(s in name for s in STILL)}
 
-        wait_until(lambda: not unmoved())
+        wait_for(lambda: not unmoved())

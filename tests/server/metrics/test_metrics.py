@@ -13,7 +13,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.server.metrics.names import HELP, OUR_HELP
 from tests.server.gateway.http import Both, Http, b64
 from tests.server.grpc_api import Api
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 ROOT = Path(__file__).parents[3]
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
@@ -200,13 +200,13 @@ def test_metrics_count_grpc_calls_and_streams(ours: Http, over_grpc: Api) -> Non
     def seen() -> bool:
         return ("grpc_server_handled_total", frozenset({**watch, "grpc_code": "Canceled"}.items())) in samples_of(ours)
 
-    wait_until(lambda: ended() >= 1)
+    wait_for(lambda: ended() >= 1)
     after = samples_of(ours)
     assert grown(before, after, "grpc_server_started_total", watch) == 1
     assert grown(before, after, "grpc_server_msg_received_total", watch) == 1
     assert grown(before, after, "grpc_server_msg_sent_total", watch) == 2
     assert grown(before, after, "grpc_server_started_total", put) == 1
-    wait_until(lambda: value(ours, "etcd_debugging_mvcc_watch_stream_total") == 0)
+    wait_for(lambda: value(ours, "etcd_debugging_mvcc_watch_stream_total") == 0)
 
 
 def grown(before: Samples, after: Samples, name: str, labels: dict[str, str]) -> float:
@@ -226,7 +226,7 @@ def test_disk_histograms_have_etcds_buckets(both: Both, name: str) -> None:
     before = value(both.ours, f"{name}_count")
     both.ours.put_key(b"disk", b"v")
     both.theirs.put_key(b"disk", b"v")
-    wait_until(lambda: value(both.ours, f"{name}_count") > before)
+    wait_for(lambda: value(both.ours, f"{name}_count") > before)
     samples = samples_of(both.ours)
     assert samples[f"{name}_bucket", frozenset({("le", "+Inf")})] == samples[f"{name}_count", frozenset()]
     assert samples[f"{name}_sum", frozenset()] > 0

@@ -13,7 +13,7 @@ from raftkv.server.metrics.raftkv_metrics import failures_tolerated
 from tests.raft.cluster import cluster as cores
 from tests.server.gateway.http import Http, b64
 from tests.server.metrics.test_metrics import samples_of, value
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 
 def test_the_metrics_of_raftkv_are_served_and_documented(ours: Http) -> None:
@@ -62,11 +62,11 @@ def test_every_put_counts_in_the_latency_histogram(ours: Http) -> None:
 def test_metrics_report_the_last_drill_and_ignore_an_invalid_record(ours: Http, nonsense: bytes) -> None:
     """A put may be answered a moment before it is applied."""
     ours.put_key(KEY, DrillResult(at=200.0, passed=False, passed_at=100.0, outage_s=1.5).to_bytes())
-    wait_until(lambda: value(ours, "raftkv_last_drill_timestamp_seconds") == 200)
+    wait_for(lambda: value(ours, "raftkv_last_drill_timestamp_seconds") == 200)
     assert value(ours, "raftkv_last_drill_passed_timestamp_seconds") == 100
     assert value(ours, "raftkv_last_drill_outage_seconds") == 1.5
 
     ours.put_key(KEY, nonsense)
 
-    wait_until(lambda: value(ours, "raftkv_last_drill_timestamp_seconds") == 0)
+    wait_for(lambda: value(ours, "raftkv_last_drill_timestamp_seconds") == 0)
     ours.post("/v3/kv/deleterange", {"key": b64(KEY)})

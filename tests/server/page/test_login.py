@@ -12,7 +12,7 @@ from raftkv.diagnosis.drill_result import KEY, DrillResult
 from raftkv.lab.cluster import LocalCluster
 from tests.server.gateway.http import Http, b64
 from tests.server.page.browser import Browser
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 ROOT, BOB = {"name": "root", "password": "<secret>"}, {"name": "bob", "password": "bob"}
 
@@ -32,7 +32,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def switch_on(http: Http) -> None:
-    wait_until(lambda: http.post("/v3/auth/user/add", ROOT).status == 200)
+    wait_for(lambda: http.post("/v3/auth/user/add", ROOT).status == 200)
     assert http.post("/v3/auth/user/add", BOB).status == 200
     assert http.post("/v3/auth/role/add", {"name": "root"}).status == 200
     assert http.post("/v3/auth/user/grant", {"user": "root", "role": "root"}).status == 200

@@ -13,8 +13,8 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.storage.flight_file import read_lines
 from tests.server.page.browser import Browser
-from tests.server.process import wait_until
 from tests.server.services.test_flight import events
+from tests.support import wait_for
 
 HOSTILE = {
     b"<img src=x onerror=\"document.title='owned'\">": b"<script>document.title='owned'</script>",
@@ -90,7 +90,7 @@ def test_the_page_restores_a_deleted_key(cluster: LocalCluster, browser: Browser
 
     kv.delete("page/gone")
     browser.click("#keys li button", "page/gone")
-    wait_until(lambda: "now" not in browser.texts("#key .versions button"))
+    wait_for(lambda: "now" not in browser.texts("#key .versions button"))
     browser.click("#key .versions button", f"revision {before - 1}")
     browser.see("#key .value", "second")
     browser.click("#restore")
@@ -106,7 +106,7 @@ def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, k
         leader = cluster.wait_for_leader()
         browser.go(page_of(cluster, leader))
         browser.click(f"tr[data-key='{id_of(kv, leader)}'] button", "kill")
-        wait_until(lambda leader=leader: cluster.pid(leader) is None)
+        wait_for(lambda leader=leader: cluster.pid(leader) is None)
         if led_to_its_end(cluster, leader):
             break
         cluster.start([leader])  # On a busy host there may have been another failover before.
@@ -132,7 +132,7 @@ def test_the_page_shows_the_links_of_a_cut_off_node(cluster: LocalCluster, brows
 
     browser.wait(lambda: len(browser.texts("#links td.cut")) == 4, "cut links to both of the others, and from them")
 
-    wait_until(lambda: not browser.texts("#links td.cut"))
+    wait_for(lambda: not browser.texts("#links td.cut"))
     browser.see("#spare", r"1\s+more may fail")
 
 

@@ -6,8 +6,9 @@ import pytest
 
 from raftkv.pb.drill_pb2 import BreakRequest, Fault, HealRequest
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
 from tests.server.services.test_flight import events, record
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -77,7 +78,7 @@ def test_an_injected_hang_ends_by_itself(servers: Servers) -> None:
 
     api.call(DRILL, "Break", BreakRequest(fault=Fault.HANG, duration_ms=1500))
 
-    wait_until(lambda: longest_hang_ms() >= 1400)
+    wait_for(lambda: longest_hang_ms() >= 1400)
 
     assert not isinstance(api.put(b"a", b"1"), Failed)
     api.close()

@@ -15,7 +15,8 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import flight_pb2
 from raftkv.storage.flight_file import read_lines
 from tests.server.grpc_api import Api
-from tests.server.process import Servers, Serving, wait_until
+from tests.server.process import Servers, Serving
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -63,13 +64,13 @@ def test_every_flight_record_has_the_leader(node: Api, cluster: LocalCluster) ->
         leaders = [event for event in events(list(record(node).lines)) if event["kind"] == "leader"]
         return leaders[-1]["leader"] if leaders else "nobody"
 
-    wait_until(lambda: last_leader() == cluster.leader(deadline_s=5.0))
+    wait_for(lambda: last_leader() == cluster.leader(deadline_s=5.0))
 
 
 @pytest.mark.parametrize("share", [0.0, 0.5, 0.9])
 def test_a_flight_record_over_the_size_limit_is_truncated_and_marked(node: Api, share: float) -> None:
     """A node without events has few lines."""
-    wait_until(lambda: len(record(node).lines) > 1)
+    wait_for(lambda: len(record(node).lines) > 1)
     bytes_max = 1 + int(share * sum(map(len, record(node).lines)))
 
     answer = record(node, bytes_max=bytes_max)
@@ -82,7 +83,7 @@ def test_a_flight_record_over_the_size_limit_is_truncated_and_marked(node: Api, 
 def test_a_node_without_a_leader_returns_its_flight_record(servers: Servers) -> None:
     serving = servers.alone_of_three().ready()
     with api_of(serving) as api:
-        wait_until(lambda: "campaign" in kinds(api))
+        wait_for(lambda: "campaign" in kinds(api))
 
         campaign = next(e for e in events(list(record(api).lines)) if e["kind"] == "campaign")
 
@@ -97,7 +98,7 @@ def test_the_flight_record_says_how_the_previous_run_ended(servers: Servers) -> 
     for number in (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM):
         serving = servers.start(data_dir=data_dir).ready()
         with api_of(serving) as api:
-            wait_until(lambda api=api: leads(api))
+            wait_for(lambda api=api: leads(api))
             starts = [event for event in events(list(record(api).lines)) if event["kind"] == "start"]
         endings.append((starts[-1].get("previous") or {}).get("ended"))
         serving.stop(number)
@@ -113,7 +114,7 @@ def test_flight_events_are_numbered_across_restarts(servers: Servers) -> None:
     for _ in range(3):
         serving = servers.start(data_dir=data_dir).ready()
         with api_of(serving) as api:
-            wait_until(lambda api=api: leads(api))
+            wait_for(lambda api=api: leads(api))
         serving.stop(signal.SIGKILL)
 
     numbers = [event["seq"] for event in events(read_lines(data_dir))]
@@ -134,5 +135,5 @@ def test_a_node_starts_although_its_flight_record_is_not_writable(servers: Serve
     serving.wait_for("the flight record cannot be kept on disk, and is in memory only")
     with api_of(serving) as api:
         api.put(b"k", b"v")
-        wait_until(lambda: leads(api))
+        wait_for(lambda: leads(api))
     assert serving.stop() == 0

@@ -13,7 +13,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.server.beside_etcd import Beside, delete_op, put_op, range_op, txn_op
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 RangeRequest = rpc_pb2.RangeRequest
 Compare = rpc_pb2.Compare
@@ -302,7 +302,7 @@ def test_a_long_key_can_be_put_when_all_members_support_it() -> None:
             refused = api.kv(request)
             assert (refused.code, refused.outcome) == ("UNAVAILABLE", "not-applied")
         cluster.start(["n3"])
-        wait_until(lambda: not isinstance(api.put(key, b"v"), Failed))
+        wait_for(lambda: not isinstance(api.put(key, b"v"), Failed))
         api.close()
 
 

@@ -25,9 +25,9 @@ from tests.server.gates import by_nobody
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 from tests.server.leasing import KeepAlive, granted, keeping_alive, lease, new_id
-from tests.server.process import Servers, servers_in, wait_until
+from tests.server.process import Servers, servers_in
 from tests.server.watching import watching
-from tests.support import eventually
+from tests.support import eventually, wait_for
 
 pytestmark = pytest.mark.usefixtures("no_lease_stays")
 
@@ -226,7 +226,7 @@ def test_a_renewal_that_waits_for_a_leader_fails_when_the_node_stops(servers: Se
 
     with keeping_alive(api) as patient:
         patient.renew(7)
-        wait_until(lambda: calls_under_way(serving.endpoint, "LeaseKeepAlive") == 1)
+        wait_for(lambda: calls_under_way(serving.endpoint, "LeaseKeepAlive") == 1)
         serving.stop()
         assert patient.next() == Failed("UNAVAILABLE", "etcdserver: server stopped")
     api.close()
@@ -397,14 +397,14 @@ def test_a_lease_expires_without_its_owner_but_survives_a_failover(tmp_path: Pat
             assert renewed(api, silent) == TTL_S
             cluster.kill(leader)
             # While a node gets no messages, it considers itself cut off, and refuses requests.
-            wait_until(lambda: renewed(api, alive) == 10 * TTL_S and ids_of(api) == {alive})
+            wait_for(lambda: renewed(api, alive) == 10 * TTL_S and ids_of(api) == {alive})
             lasted_s = time.monotonic() - began
 
             assert TTL_S <= lasted_s <= TTL_S + LATE_S, f"{lasted_s:.2f} s"
             gone = watch.events(2)
             assert [(key, is_put) for _, key, is_put in gone] == [(b"silent/1", False), (b"silent/2", False)]
             assert gone[0][0] == gone[1][0], "one revision"
-            wait_until(lambda: renewed(api, silent) == 0)
+            wait_for(lambda: renewed(api, silent) == 0)
             assert api.get(b"alive").kvs[0].lease == alive
         api.close()
 
@@ -449,7 +449,7 @@ def test_leases_and_their_ttl_survive_the_death_of_all_nodes(tmp_path: Path) -> 
         cluster.start()
         cluster.wait_for_leader()
 
-        wait_until(lambda: isinstance(found := api.get(b"short"), rpc_pb2.RangeResponse) and not found.kvs)
+        wait_for(lambda: isinstance(found := api.get(b"short"), rpc_pb2.RangeResponse) and not found.kvs)
 
         assert ids_of(api) == {long}
         answer = lease(api, TimeToLive(ID=long, keys=True))

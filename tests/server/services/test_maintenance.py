@@ -18,8 +18,9 @@ from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
 from tests.server.beside_etcd import put_op, range_op
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
 from tests.server.test_etcdctl import etcdctl
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -190,17 +191,17 @@ def test_all_nodes_refuse_puts_while_one_database_is_over_its_quota(servers: Ser
         api.call(MAINTENANCE, "HashKV", rpc_pb2.HashKVRequest())  # Commits, because the sizes are those of the file.
         assert count < 200
     assert refusal == NO_SPACE
-    wait_until(lambda: [one.alarm for one in alarm(api).alarms] == [NOSPACE], timeout_s=PATIENCE_S)
+    wait_for(lambda: [one.alarm for one in alarm(api).alarms] == [NOSPACE], timeout_s=PATIENCE_S)
 
     disarm(api)  # Cleared while the database is still too large, so it is raised again.
     assert api.put(b"k", b"v") == NO_SPACE
-    wait_until(lambda: [one.alarm for one in alarm(api).alarms] == [NOSPACE], timeout_s=PATIENCE_S)
+    wait_for(lambda: [one.alarm for one in alarm(api).alarms] == [NOSPACE], timeout_s=PATIENCE_S)
 
     deleted = api.kv(rpc_pb2.DeleteRangeRequest(key=b"k", range_end=b"l"))
     assert deleted.deleted == count
     compacted = api.kv(rpc_pb2.CompactionRequest(revision=deleted.header.revision, physical=True))
     assert not isinstance(compacted, Failed)
-    wait_until(lambda: not alarm(api).alarms, timeout_s=PATIENCE_S)
+    wait_for(lambda: not alarm(api).alarms, timeout_s=PATIENCE_S)
     assert not isinstance(api.put(b"k", b"v"), Failed)
     api.close()
 
@@ -259,7 +260,7 @@ def test_clients_that_abandon_a_snapshot_block_no_other_client(servers: Servers)
     assert done == rpc_pb2.DefragmentResponse(), "it waits for readers"
     for stream in stalled:
         stream.cancel()
-    wait_until(lambda: third() != refused)
+    wait_for(lambda: third() != refused)
     assert not list((serving.data_dir / "snapshots").iterdir())
     for one in (api, *others):
         one.close()
@@ -289,7 +290,7 @@ def test_defragmenting_frees_space_and_loses_no_data(nodes: dict[str, Api], clus
             return api.call(MAINTENANCE, "Status", rpc_pb2.StatusRequest())
 
         limit = full[name] - 4 * MEBIBYTE  # Other tests may also have left data.
-        wait_until(lambda limit=limit, status=status: status().dbSizeInUse < limit)
+        wait_for(lambda limit=limit, status=status: status().dbSizeInUse < limit)
         before = status()
         done = api.call(MAINTENANCE, "Defragment", rpc_pb2.DefragmentRequest(), timeout_s=60)
         assert done == rpc_pb2.DefragmentResponse()
@@ -337,8 +338,8 @@ def test_a_node_with_different_data_is_found_and_copies_the_data_of_the_others()
             found = apis["n3"].kv(rpc_pb2.RangeRequest(key=b"k", serializable=True))
             return not isinstance(found, Failed) and [one.value for one in found.kvs] == [b"right"]
 
-        wait_until(is_right, timeout_s=PATIENCE_S)
-        wait_until(lambda: not isinstance(apis["n1"].put(b"k", b"v"), Failed), timeout_s=PATIENCE_S)
+        wait_for(is_right, timeout_s=PATIENCE_S)
+        wait_for(lambda: not isinstance(apis["n1"].put(b"k", b"v"), Failed), timeout_s=PATIENCE_S)
         for api in apis.values():
             api.close()
 
@@ -355,22 +356,22 @@ def test_a_node_with_different_data_is_found_and_blocks_writes() -> None:
         falsify_last_write(cluster.data_path("n3") / "state", b"k", b"wrong")
         cluster.start()
         cluster.wait_ready()
-        wait_until(lambda: not isinstance(apis["n3"].get(b"k"), Failed), timeout_s=PATIENCE_S)
+        wait_for(lambda: not isinstance(apis["n3"].get(b"k"), Failed), timeout_s=PATIENCE_S)
         wrong = apis["n3"].get(b"k").header.member_id
 
         raised = [(wrong, CORRUPT)]
-        wait_until(
+        wait_for(
             lambda: [(one.memberID, one.alarm) for one in alarm(apis["n1"]).alarms] == raised, timeout_s=PATIENCE_S
         )
         assert apis["n1"].put(b"k", b"v") == CORRUPT_CLUSTER
         assert apis["n1"].get(b"k").kvs[0].value == b"right"
 
         removed = rpc_pb2.MemberRemoveRequest(ID=wrong)
-        wait_until(
+        wait_for(
             lambda: not isinstance(apis["n1"].call("etcdserverpb.Cluster", "MemberRemove", removed), Failed),
             timeout_s=PATIENCE_S,
         )
-        wait_until(lambda: not isinstance(apis["n1"].put(b"k", b"v"), Failed), timeout_s=PATIENCE_S)
+        wait_for(lambda: not isinstance(apis["n1"].put(b"k", b"v"), Failed), timeout_s=PATIENCE_S)
         assert not alarm(apis["n1"]).alarms
         for api in apis.values():
             api.close()

@@ -11,7 +11,8 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import health_pb2, rpc_pb2, store_pb2
 from tests.server.beside_etcd import put_op, range_op
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
+from tests.support import wait_for
 
 # Status, MemberList, HashKV
 
@@ -32,7 +33,7 @@ def test_every_node_reports_the_same_leader_and_term(nodes: dict[str, Api]) -> N
             and all(answer.storageVersion == "3.7.0" for answer in answers)  # 3.4.0 until the members know each other.
         )
 
-    wait_until(agree)
+    wait_for(agree)
     ids = {answer.header.member_id for answer in answers}
     assert len(ids) == 3
     for answer in answers:
@@ -57,7 +58,7 @@ def test_the_member_list_has_every_node_in_order_of_ids(cluster: LocalCluster, n
     def members(api: Api) -> list[rpc_pb2.Member]:
         return list(api.call("etcdserverpb.Cluster", "MemberList", rpc_pb2.MemberListRequest()).members)
 
-    wait_until(lambda: all(member.clientURLs for api in nodes.values() for member in members(api)))
+    wait_for(lambda: all(member.clientURLs for api in nodes.values() for member in members(api)))
 
     lists = [members(api) for api in nodes.values()]
     assert lists[0] == lists[1] == lists[2]
@@ -147,13 +148,13 @@ def health_of(api: Api, service: str = "") -> int:
 
 
 def test_a_node_with_a_leader_reports_that_it_is_serving(node: Api) -> None:
-    wait_until(lambda: health_of(node) == health_pb2.HealthCheckResponse.SERVING)
+    wait_for(lambda: health_of(node) == health_pb2.HealthCheckResponse.SERVING)
 
 
 def test_a_node_without_a_quorum_reports_that_it_is_not_serving(servers: Servers) -> None:
     api = Api(servers.alone_of_three().ready().endpoint)
 
-    wait_until(lambda: health_of(api) == health_pb2.HealthCheckResponse.NOT_SERVING)
+    wait_for(lambda: health_of(api) == health_pb2.HealthCheckResponse.NOT_SERVING)
     api.close()
 
 

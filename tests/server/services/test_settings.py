@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsRequest
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import wait_until
+from tests.support import wait_for
 
 SERVICE = "raftkv.settings.Settings"
 
@@ -20,7 +20,7 @@ def change(api: Api, **fields: int) -> Any:
 
 def test_settings_changed_at_one_node_are_read_at_another(nodes: dict[str, Api]) -> None:
     first, *others = nodes.values()
-    wait_until(lambda: not isinstance(change(first, replace_after_ms=600_000), Failed))
+    wait_for(lambda: not isinstance(change(first, replace_after_ms=600_000), Failed))
 
     for api in others:
         assert api.call(SERVICE, "Get", SettingsRequest()).settings.replace_after_ms == 600_000

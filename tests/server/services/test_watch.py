@@ -18,8 +18,9 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.server.beside_etcd import Beside
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
 from tests.server.watching import WatchStream, watching
+from tests.support import wait_for
 
 Script = Callable[[Beside, Api, WatchStream], list[Any]]
 FILTERS = rpc_pb2.WatchCreateRequest
@@ -280,7 +281,7 @@ def test_one_node_serves_ten_thousand_watches(servers: Servers) -> None:
             api.put(b"dir/%05d/x" % number, b"")
         expected = [name for n in range(0, 5_000, 100) for name in (b"key/%05d" % n, b"dir/%05d/x" % n)]
         assert [key for _, key, _ in stream.events(100, 60.0)] == expected
-    wait_until(lambda: api.put(b"key/00000", b"").header.revision > 0)
+    wait_for(lambda: api.put(b"key/00000", b"").header.revision > 0)
     api.close()
 
 

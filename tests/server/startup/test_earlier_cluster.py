@@ -21,8 +21,8 @@ from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.server.startup.earlier_cluster import wait_for_earlier_cluster
 from raftkv.server.tie_breakers import Credentials, open_record
 from raftkv.transport.discovery import ask_for_roster
-from tests.server.process import Servers, Serving, servers_in, wait_until
-from tests.support import free_port
+from tests.server.process import Servers, Serving, servers_in
+from tests.support import free_port, wait_for
 
 WAIT_S = 30.0
 
@@ -143,7 +143,7 @@ def test_after_a_power_cut_a_member_without_data_waits_for_the_other_one(
 
     running = [start(name) for name in ports]
     with raftkv.connect([one.endpoint for one in running], timeout=WAIT_S) as kv:
-        wait_until(lambda: shown(running[0])["successors"] == ["n1", "n2"])
+        wait_for(lambda: shown(running[0])["successors"] == ["n1", "n2"])
         kv.put("k", "v")
     for one in running:
         one.kill()

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 import raftkv
-from tests.server.process import Servers, Serving, wait_until
+from tests.server.process import Servers, Serving
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -49,7 +50,7 @@ def trio(servers: Servers) -> Trio:
     trio = Trio(servers)
     with trio.client() as kv:
         kv.put("a", "1")
-        wait_until(lambda: {member.name for member in kv.members() if member.client_urls} == set(NAMES))
+        wait_for(lambda: {member.name for member in kv.members() if member.client_urls} == set(NAMES))
     return trio
 
 

@@ -38,9 +38,10 @@ from raftkv.state.mvcc.offline_summary import summarize
 from raftkv.storage import DataDir
 from raftkv.version import CLUSTER_VERSION
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
 from tests.server.test_etcdctl import etcdctl
 from tests.state.machine.support import apply, delete, open_machine, put
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -112,7 +113,7 @@ def test_three_nodes_restored_from_one_snapshot_serve_its_data(saved: Path, node
         cluster.start()  # Now from its own log.
         cluster.wait_ready()
         again = Api(cluster.endpoint(name))
-        wait_until(lambda: not isinstance(found := again.get(b"new"), Failed) and found.kvs[0].value == b"life")
+        wait_for(lambda: not isinstance(found := again.get(b"new"), Failed) and found.kvs[0].value == b"life")
         again.close()
 
 
@@ -131,7 +132,7 @@ def test_snapshot_status_has_the_revision_and_hash_of_the_node(saved: Path, node
 
 def test_a_saved_snapshot_has_the_version_of_the_server(nodes: dict[str, Api], tmp_path: Path) -> None:
     """As since etcd 3.6."""
-    wait_until(lambda: nodes["n1"].call(MAINTENANCE, "Status", rpc_pb2.StatusRequest()).storageVersion == "3.7.0")
+    wait_for(lambda: nodes["n1"].call(MAINTENANCE, "Status", rpc_pb2.StatusRequest()).storageVersion == "3.7.0")
     path = tmp_path / "saved.db"
 
     saved = raftkv("--endpoints", nodes["n1"].endpoint, "snapshot", "save", str(path))
@@ -452,7 +453,7 @@ def test_a_cluster_restored_with_its_old_flags_ignores_old_members(tmp_path: Pat
         save = ("--endpoints", cluster.endpoint("n3"), "snapshot", "save", str(tmp_path / "saved.db"))
         assert raftkv(*save).returncode == 0
         nodes["n3"].put(b"k", b"later")
-        wait_until(lambda: value_at(nodes["n3"]) == b"later")
+        wait_for(lambda: value_at(nodes["n3"]) == b"later")
         members = ",".join(f"{name}={cluster.peer_url(name)}" for name in cluster.names)
         cluster.kill("n1", "n2")
         for name in ("n1", "n2"):
@@ -466,13 +467,13 @@ def test_a_cluster_restored_with_its_old_flags_ignores_old_members(tmp_path: Pat
 
         cluster.start(["n1", "n2"])
 
-        wait_until(lambda: not isinstance(nodes["n1"].put(b"k", b"new"), Failed))
+        wait_for(lambda: not isinstance(nodes["n1"].put(b"k", b"new"), Failed))
         assert value_at(nodes["n3"]) == b"later"
         for name in ("n3", "n1"):
             cluster.kill(name)
             shutil.rmtree(cluster.data_path(name))
             cluster.start([name])
-            wait_until(partial(lambda node: value_at(node) == b"new", nodes[name]))
+            wait_for(partial(lambda node: value_at(node) == b"new", nodes[name]))
 
 
 def test_a_killed_restore_leaves_no_data_directory(small: Path, tmp_path: Path) -> None:

@@ -40,7 +40,7 @@ def minio(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:
             with closing(S3Client(lambda: None)) as client:
-                wait_for("bucket", lambda: has_bucket(client))
+                wait_for(lambda: has_bucket(client), "bucket")
             yield
         finally:
             server.kill()

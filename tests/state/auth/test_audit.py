@@ -20,9 +20,10 @@ from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import NOBODY, Caller
-from tests.server.process import Servers, wait_until
+from tests.server.process import Servers
 from tests.server.watching import watching
 from tests.state.auth.signing_in import BOTH, Side, put_op
+from tests.support import wait_for
 
 SECRET = "Zw1eback"
 
@@ -56,7 +57,7 @@ def test_the_audit_log_has_writes_refusals_and_logins_but_no_secrets(servers: Se
         stream.next()
     side.call("etcdserverpb.Maintenance", "Snapshot", "bob")
     side.close()
-    wait_until(lambda: path.read_text().count("Snapshot") == 1)
+    wait_for(lambda: path.read_text().count("Snapshot") == 1)
 
     noted = lines_of(path)
 
@@ -84,7 +85,7 @@ def test_the_audit_log_distinguishes_the_caller_from_the_changed_user(servers: S
     side.call("etcdserverpb.Auth", "UserGrantRole", "bob", user="root", role="bob")
     side.call("etcdserverpb.Auth", "UserDelete", "bob", name="root")
     side.close()
-    wait_until(lambda: "UserDelete" in path.read_text())
+    wait_for(lambda: "UserDelete" in path.read_text())
 
     noted = [line for line in lines_of(path) if line["method"].startswith("Auth/")]
 

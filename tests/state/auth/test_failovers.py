@@ -9,8 +9,8 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from tests.server.grpc_api import Failed
-from tests.server.process import wait_until
 from tests.state.auth.signing_in import Side
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -36,12 +36,12 @@ def test_a_token_in_use_survives_failovers_restarts_and_its_ttl() -> None:
 
         for name in others:
             # Before the next leader is elected, a node may refuse requests.
-            wait_until(lambda side=sides[name]: not isinstance(side.api.get(b"k", metadata=side.shown("root")), Failed))
+            wait_for(lambda side=sides[name]: not isinstance(side.api.get(b"k", metadata=side.shown("root")), Failed))
         with ThreadPoolExecutor(1) as threads:
             starting = threads.submit(cluster.start, [leader])
             while not starting.done():  # On a busy host, a start takes longer than the TTL.
                 sides[others[0]].api.put(b"k", b"v", metadata=sides[leader].shown("root"))
             starting.result()
-        wait_until(lambda: not isinstance(sides[leader].auth("UserList", "root"), Failed))
+        wait_for(lambda: not isinstance(sides[leader].auth("UserList", "root"), Failed))
         for side in sides.values():
             side.close()

@@ -22,10 +22,10 @@ from raftkv.state.auth import Caller
 from raftkv.state.auth.tokens import Tokens, digest_of
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import Failed
-from tests.server.process import wait_until
 from tests.server.watching import watching
 from tests.state.auth.signing_in import BOTH, PASSWORD, Side
 from tests.state.auth.support import switching_on, table_of
+from tests.support import wait_for
 
 ROOT = {"user": "root", "password": PASSWORD.format(name="root")}
 
@@ -45,7 +45,7 @@ def survivor() -> Iterator[Side]:
         side.switch_on()
         assert not isinstance(side.api.put(b"soup", b"hot", metadata=side.shown("root")), Failed)
         cluster.kill("n2")
-        wait_until(lambda: side.api.put(b"soup", b"cold", metadata=side.shown("root")).text == NO_LEADER)
+        wait_for(lambda: side.api.put(b"soup", b"cold", metadata=side.shown("root")).text == NO_LEADER)
         yield side
         side.close()
 
@@ -121,16 +121,16 @@ def test_a_removed_user_reads_old_data_at_a_cut_off_member_and_nothing_once_it_i
         here.switch_on()
         here.api.put(b"soup", b"hot", metadata=here.shown("root"))
         there.tokens = dict(here.tokens)
-        wait_until(lambda: not isinstance(read(there, "root", b"soup", serializable=False), Failed))
+        wait_for(lambda: not isinstance(read(there, "root", b"soup", serializable=False), Failed))
         cluster.partition("n1,n2|n3")
-        wait_until(lambda: here.auth("UserDelete", "root", name="bob") == Failed("FAILED_PRECONDITION", USER_NOT_FOUND))
+        wait_for(lambda: here.auth("UserDelete", "root", name="bob") == Failed("FAILED_PRECONDITION", USER_NOT_FOUND))
         assert not isinstance(here.api.put(b"soup", b"secret", metadata=here.shown("root")), Failed)
 
         assert not isinstance(there.sign_in("bob"), Failed)
         assert read(there, "bob", b"soup").kvs[0].value == b"hot"
         cluster.heal()
 
-        wait_until(lambda: read(there, "bob", b"soup") == Failed("UNAUTHENTICATED", UNKNOWN_LOGIN))
+        wait_for(lambda: read(there, "bob", b"soup") == Failed("UNAUTHENTICATED", UNKNOWN_LOGIN))
         assert there.sign_in("bob").code == "INVALID_ARGUMENT"
         here.close()
         there.close()
@@ -141,10 +141,10 @@ def test_a_member_that_was_cut_off_for_a_moment_accepts_a_new_token() -> None:
         cluster.up()
         here, there = (Side(cluster.endpoint(name)) for name in ("n1", "n3"))
         here.switch_on()
-        wait_until(lambda: not isinstance(there.sign_in("root"), Failed))
+        wait_for(lambda: not isinstance(there.sign_in("root"), Failed))
         cluster.partition("n1,n2|n3")
-        wait_until(lambda: read(there, "root", b"soup", serializable=False) == Failed("UNAVAILABLE", NO_LEADER))
-        wait_until(lambda: not isinstance(here.sign_in("root"), Failed))
+        wait_for(lambda: read(there, "root", b"soup", serializable=False) == Failed("UNAVAILABLE", NO_LEADER))
+        wait_for(lambda: not isinstance(here.sign_in("root"), Failed))
         there.tokens = dict(here.tokens)
 
         heal = threading.Timer(0.3, cluster.heal)
