@@ -20,21 +20,21 @@ groups:
         for: 3m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} members are up, which is no quorum: nothing is written"
+          summary: "{{ $value }} members are up, too few for a quorum: writes fail"
           mend: "start the others; raftkv why tells what happened"
       - alert: etcdNoLeader
         expr: etcd_server_has_leader == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
+          summary: "{{ $labels.instance }} has no leader"
           mend: "raftkv doctor"
       - alert: etcdHighNumberOfLeaderChanges
         expr: increase((max without (instance, pod) (etcd_server_leader_changes_seen_total))[15m:1m]) >= 4
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} leaders have come within 15 minutes"
+          summary: "{{ $value }} leader changes within 15 minutes"
           mend: "raftkv why"
       # Only what reads and writes data. Elsewhere, refusals and long calls are normal: a lock that is taken, a login that hashes a password,
       # a new member that is not ready yet.
@@ -67,7 +67,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart, there and back"
+          summary: "{{ $labels.instance }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart (round trip)"
           mend: "raftkv doctor"
       - alert: etcdHighNumberOfFailedProposals
         expr: rate(etcd_server_proposals_failed_total[15m]) > 5
@@ -131,7 +131,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "no more member may fail"
+          summary: "the cluster cannot tolerate another failure"
           mend: "raftkv doctor"
       - alert: raftkvNoSpareLeft
         expr: >-
@@ -179,7 +179,7 @@ groups:
           > max without (instance, pod) (raftkv_last_drill_passed_timestamp_seconds)
         labels: { severity: warning }
         annotations:
-          summary: "the last drill failed: so may the next failover"
+          summary: "the last drill failed, so the next failover might fail, too"
           mend: "raftkv drill --fault transfer"
       - alert: raftkvCertificateEndsSoon
         expr: raftkv_certificate_end_timestamp_seconds - time() < 14 * 86400
