@@ -125,9 +125,7 @@ class FailedPrecondition(RequestError):
 
 
 class SessionExpired(FailedPrecondition):
-    """The server does not know the session to which a write belongs. The session has expired because it was not used,
-    or it belongs to another cluster.
-    """
+    """The server does not know the session of a write: it was idle for too long, or belongs to another cluster."""
 
 
 class OutOfRange(RequestError):
@@ -205,9 +203,7 @@ class StorageError(RaftkvError):
 
 
 class DataDirError(StorageError):
-    """The data directory is in use, belongs to another node or cluster, is unreadable, or has the format of a newer
-    version of raftkv.
-    """
+    """The data directory is in use, belongs to another node or cluster, is unreadable, or has a newer format."""
 
 
 class DataLostError(DataDirError):
@@ -242,9 +238,7 @@ class ListenError(RaftkvError):
 
 
 class MemberStartError(RaftkvError):
-    """A cluster member that an application has started did not become ready. The error message contains the reason, or
-    the last lines of the member's log.
-    """
+    """An application's member did not become ready. The message has the reason, or the last lines of its log."""
 
 
 class MemberRemovedError(RaftkvError):
@@ -260,15 +254,11 @@ class PeerDiverged(PeerError):
 
 
 class PeerDataError(PeerError):
-    """A peer has lost its data, or has only an older copy of it. A peer that has lost data must not take part in the
-    cluster.
-    """
+    """A peer has lost its data, or has only an older copy. It must not take part in the cluster."""
 
 
 class PeerTooOld(PeerDataError):
-    """The program of a peer is too old to support the cluster version. A peer that is too old for the cluster version
-    must not take part in the cluster.
-    """
+    """A peer's program is too old for the cluster version. It must not take part in the cluster."""
 
 
 # Error texts of etcd.
@@ -314,9 +304,7 @@ ROOT_USER_NOT_FOUND = "etcdserver: root user does not exist"
 ROOT_ROLE_NOT_FOUND = "etcdserver: root user does not have root role"
 USER_NAME_EMPTY = "etcdserver: user name is empty"
 LOGIN_IS_OVER = (UNKNOWN_LOGIN, AUTH_REVISION_OLD, USER_NAME_EMPTY)
-"""Error texts with which servers reject a login token that is unknown or no longer valid. The server has not executed
-the rejected request.
-"""
+"""Error texts for a login token that is unknown or no longer valid. The request was not executed."""
 USER_NOT_FOUND = "etcdserver: user name not found"
 USER_EXISTS = "etcdserver: user name already exists"
 ROLE_NAME_EMPTY = "etcdserver: role name is empty"
@@ -373,9 +361,7 @@ _CLASS_BY_MESSAGE: dict[str, type[RequestError]] = {
 
 
 def request_error(code: int, message: str, *, outcome: Outcome | None = None) -> RequestError:
-    """Return the exception for a gRPC status code and text. As in etcd's clients, the error text determines the class
-    of the exception. If an error text is unknown, the status code determines the class of the exception.
-    """
+    """Return the exception for a status. As in etcd's clients, a known text decides its class, otherwise the code."""
     known = Code(code) if code in Code._value2member_map_ else Code.UNKNOWN
     cls = _CLASS_BY_MESSAGE.get(message) or _CLASS_BY_CODE.get(known, RequestError)
     return cls(message, outcome=outcome, code=known)

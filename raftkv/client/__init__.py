@@ -7,8 +7,7 @@
 `AsyncClient` and `Client` have the same methods, and use the same code (`sending.py`):
 
     Client (threads) ──► BlockingSender ─► Runner: an event loop on a thread ──┐
-                                                                               ├─► transport: engine ─► pool ─►
-                                                                               connection
+                                                                               ├─► engine ─► pool ─► connection
     AsyncClient (tasks) ──► AsyncSender ───────────────────────────────────────┘
 
 | folder | |
@@ -22,12 +21,8 @@
 `calls.py` converts arguments to requests, and responses to results. Every call returns or raises an error within its
 timeout, which is five seconds by default, even if no server responds.
 
-The client uses TLS for endpoints with https://, and also for endpoints without a scheme if a certificate is given
-(`connecting.py`). The client reads certificate files again for every new connection.
-
-Limits: the client reads a large range in several pages only if the result is sorted by key in ascending order. With any
-other sort order, a single response contains the whole range. After `os.fork`, the child process can use a blocking
-client, but not an asynchronous client.
+Limits: a range is read in pages only in ascending order of its keys; otherwise it is one response. A forked child can
+use a blocking client, unless it runs on grpcio channels, but not an asyncio client.
 """
 
 from __future__ import annotations

@@ -9,36 +9,26 @@ from raftkv.client.values import CompactResult, HashResult, Member, Status
 
 
 class AsyncAdministration:
-    """The methods of `AsyncClient` that manage a cluster. Every `endpoint` argument must be one of the client's
-    endpoints.
-    """
+    """The methods of `AsyncClient` that manage a cluster. An `endpoint` must be one of the client's endpoints."""
 
     sender: Sender
 
     async def compact(self, revision: int, *, physical: bool = False, timeout: float | None = None) -> CompactResult:
-        """Delete the history of all keys before a revision. With `physical=True`, wait until the member has also
-        removed this history from its disk.
-        """
+        """Delete the history before a revision. With `physical=True`, wait until it is gone from the member's disk."""
         return await self.sender.send(calls.compact(revision, physical=physical), timeout)
 
     async def status(self, endpoint: str | None = None, *, timeout: float | None = None) -> Status:
-        """Return the status of the member at `endpoint`, or of the member that the client is connected to if `endpoint`
-        is None.
-        """
+        """Return the status of the member at `endpoint`; by default, of the one that the client is using."""
         return await self.sender.send_to(calls.status(), endpoint, timeout)
 
     async def members(self, *, linearizable: bool = True, timeout: float | None = None) -> tuple[Member, ...]:
-        """Return the members of the cluster. With `linearizable=False`, a member answers from its own state, which
-        might be outdated.
-        """
+        """Return the members. With `linearizable=False`, one answers from its own state, which might be outdated."""
         return await self.sender.send(calls.members(linearizable=linearizable), timeout)
 
     async def hash_kv(
         self, revision: int = 0, *, endpoint: str | None = None, timeout: float | None = None
     ) -> HashResult:
-        """Return a hash of the keys and revisions that a member stores, up to `revision` (0: all revisions). Members
-        with equal data have equal hashes.
-        """
+        """Return a hash of a member's keys and revisions up to `revision` (0: all). Equal data has equal hashes."""
         return await self.sender.send_to(calls.hash_kv(revision), endpoint, timeout)
 
     async def add_member(self, *peer_urls: str, learner: bool = False, timeout: float | None = None) -> Member:

@@ -1,6 +1,4 @@
-"""The asynchronous client. The docstrings of `AsyncClient` also describe the blocking client, which needs no `await` or
-`async`.
-"""
+"""The asyncio client. Its docstrings also describe the blocking client, which needs no `await` or `async`."""
 
 from __future__ import annotations
 
@@ -97,8 +95,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         Raises:
             LeaseLost: the lease has expired or was revoked, so the client has not sent the write.
-            RequestError: the request failed. The `outcome` of the exception says whether the write might have been
-                applied.
+            RequestError: the request failed. Its `outcome` says whether the write might have been applied.
         """
         return await self.sender.write(
             lambda of: calls.put(key, value, lease=of, previous=previous), lease, ttl, timeout
@@ -285,8 +282,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
     async def transact(
         self, function: Callable[[AsyncAttempt], Awaitable[D] | D], *, timeout: float | None = None
     ) -> D:
-        """Run a function that reads and writes keys as one transaction, which is isolated from all other clients.
-        Returns the result of `function`.
+        """Run a function that reads and writes keys as one isolated transaction, and return its result.
 
             async def order(attempt):
                 left = int((await attempt.require("stock/nuts")).text)
@@ -295,22 +291,17 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
             await kv.transact(order)
 
-        All reads see the same revision. The writes are applied together, and only if none of the keys that `function`
-        has read was changed in the meantime. If another caller has changed a key that `function` has read, `function`
-        is called again. Because `function` might be called several times, it should have no side effects except writes
-        to the store through `attempt`. If the function raises an error, nothing is written.
-
-        If transactions of one client conflict, the client runs them one after the other.
+        All reads see the same revision, and the writes are applied together. If a key that `function` has read changes
+        in the meantime, it is called again, so it should have no effects except through `attempt`. If it raises an
+        error, nothing is written. Conflicting transactions of one client run one after the other.
 
         Args:
-            function: function with one argument, which is an `AsyncAttempt` with the methods `get`, `require`, `put`
-                and `delete`.
+            function: gets an `AsyncAttempt`, which has the methods `get`, `require`, `put` and `delete`.
             timeout: seconds for all attempts together.
 
         Raises:
             DeadlineExceeded: other clients changed the keys during every attempt. Nothing was written.
-            RequestError: the request failed. The `outcome` of the exception says whether the write might have been
-                applied.
+            RequestError: the request failed. Its `outcome` says whether the write might have been applied.
         """
         result: D = await transact(self.sender, AsyncAttempt, function, timeout)
         return result
@@ -325,26 +316,23 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         allow_stale: bool = False,
         timeout: float | None = None,
     ) -> AsyncMirror:
-        """Return a read-only dictionary with the values of all keys that have a prefix. The client keeps the dictionary
-        up to date.
+        """Return a read-only dictionary of all keys with a prefix, which the client keeps up to date.
 
             config = await kv.mirror("config/", codec="json")
             config["mode"]          # the value of config/mode, without a request
             await config.wait()     # until something changes
 
-        While no server can be reached, the dictionary keeps the last values that it has received. The dictionary is
-        updated until it is closed or garbage-collected, or until the client is closed.
+        It keeps its last values while no server can be reached, and is updated until it is closed or garbage-collected,
+        or the client is closed.
 
         Args:
-            prefix: prefix of the keys; `""`: all keys. The names in the dictionary are the keys without the prefix, as
-                text.
+            prefix: `""` for all keys. The names in the dictionary are the keys without the prefix, as text.
             codec: how to decode the values: "text", "json", "bytes", or a function that gets the stored bytes.
-            on_change: function that is called with the set of changed names after each update of the dictionary.
-            on_error: function that is called with a name and an exception if a value cannot be decoded. If a value
-                cannot be decoded, the dictionary keeps the last value of this key that could be decoded. If the keys
-                cannot be read any more, `on_error` gets None instead of a name. By default, these errors are logged.
-            allow_stale: if no quorum answers within the timeout, begin with the values that one node has, which might
-                be old. The attribute `is_stale` of the dictionary is then True until a quorum answers.
+            on_change: called with the set of changed names after each update.
+            on_error: called with a name and an exception if a value cannot be decoded; the last valid value stays. The
+                name is None if the keys cannot be read any more. By default, these errors are logged.
+            allow_stale: if no quorum answers within the timeout, begin with the values of one node, which might be old.
+                `is_stale` is then True until a quorum answers.
             timeout: seconds for each request.
 
         Raises:
@@ -557,34 +545,30 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         lease: AsyncLease | None = None,
         on_lost: Callable[[AsyncLock], object] | None = None,
     ) -> AsyncLock:
-        """A distributed lock, which only one caller in all processes can hold at a time. Callers get the lock in the
-        order in which they asked for it.
+        """A distributed lock, which callers in all processes get one at a time, in the order in which they asked.
 
             async with kv.lock("deploy", ttl=10) as lock:
                 lock.fencing_token   # greater than the token of every earlier holder
                 lock.lost            # an event that is set when the lock is lost
 
-        The operating system can pause a process that holds the lock until its lease has expired. A paused process
-        cannot notice that its lease has expired. Everything that the lock protects must therefore check the *fencing
-        token*. For writes to this store, use the condition `lock.fence`, which rejects the write if the lock was lost:
+        A holder can be paused until its lease has expired, without noticing it. Everything that the lock protects must
+        therefore check the *fencing token*. For writes to this store, use the condition `lock.fence`:
 
             done = await kv.txn().when(lock.fence).then(kv.op.put("deployed", version)).commit()
             if not done.succeeded: ...  # another client has the lock
 
-        Send `lock.fencing_token` to other systems. Other systems must reject a fencing token that is smaller than the
-        greatest token that they have received.
+        Other systems must get `lock.fencing_token`, and reject a token that is smaller than an earlier one.
 
-        The end of the `async with` block releases the lock. If the lock was lost during this block, the end of the
-        block raises LeaseLost. Clients that use `etcdctl lock` or etcd's Go client can compete for the same lock.
+        The end of the `async with` block releases the lock, and raises LeaseLost if it was lost in the block. `etcdctl
+        lock` and etcd's Go client can compete for the same lock.
 
         Args:
-            name: name of the lock. Every caller that holds the lock or waits for it has the key NAME/LEASE, where LEASE
-                is the ID of its lease.
+            name: every caller that holds the lock or waits for it has the key NAME/LEASE, with the ID of its lease.
             ttl: seconds after which the lock of a dead client becomes free.
             timeout: seconds to wait for the lock; None: no limit.
-            lease: use this lease instead of a new one. Releasing the lock does not revoke this lease. Two locks with
-                the same name and lease exclude each other.
-            on_lost: function that is called with the lock when the lock is lost.
+            lease: use this lease instead of a new one. A release does not revoke it. Two locks with the same name and
+                lease exclude each other.
+            on_lost: called with the lock when it is lost.
 
         Raises (when entered, or by `acquire`):
             DeadlineExceeded: the lock was not free in time.
@@ -618,26 +602,23 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
     def leading(
         self, name: Key, *, value: Value | None = None, ttl: int = 10, timeout: float | None = None
     ) -> AbstractAsyncContextManager[AsyncElection]:
-        """Run a block in one process at a time: wait until this process leads, and cancel the block if the leadership
-        is lost.
+        """Run a block in one process at a time, as long as this process leads.
 
             while True:
                 with suppress(raftkv.LeaseLost):
                     async with kv.leading("scheduler") as term:
                         await run_scheduler(term.fencing_token)
 
-        Guaranteed: at most one process considers itself the leader. When the `with` block ends, another waiting process
-        becomes the leader at once. If this process is killed, the next process leads after the TTL.
+        Guaranteed: at most one process considers itself the leader. The next one leads as soon as the block ends, or
+        after the TTL if this process is killed.
 
-        Not guaranteed: the block might still run after another process has started to lead. With asyncio, the client
-        cancels the block when the leadership is lost. A block on a thread cannot be cancelled, so it must check
-        `term.lost` or call `term.require()`. A process can be paused at any point, and might then still write after
-        another process has become the leader. Therefore protect writes to the store with `when(term.fence)`, and send
-        `term.fencing_token` to other systems, as for a lock.
+        Not guaranteed: that the block has stopped by then. With asyncio, it is cancelled when the leadership is lost;
+        on a thread, it must check `term.lost` or call `term.require()`. A process can also be paused at any point, so
+        protect writes with `when(term.fence)` or `term.fencing_token`, as for a lock.
 
         Args:
-            name: name of the election. Other processes can call `kv.election(name).leader()` to find the leader.
-            value: text that identifies the leader to other processes; None: host name and process ID.
+            name: name of the election. Other processes find the leader with `kv.election(name).leader()`.
+            value: text that identifies the leader to them; None: host name and process ID.
             ttl: seconds after which a dead leader is replaced.
             timeout: seconds to wait for the leadership; None: no limit, even while no server can be reached.
 
@@ -657,40 +638,36 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         on_crash: OnCrash = "repeat",
         ttl: int = 10,
     ) -> AsyncSchedule:
-        """Run a periodic job. Several processes can call this method, and one of them runs the job in each period. If
-        this process dies, another process takes over.
+        """Run a periodic job in one of the processes that call this method. If it dies, another takes over.
 
             async def clean_up(run):
-                await run.done(kv.op.delete("old"))  # optional: write in the same transaction that marks the run as done
+                await run.done(kv.op.delete("old"))  # optional: write in the same transaction that marks the run as
+                    done
 
             kv.every("5m", clean_up)
 
-        Periods begin at multiples of their length in UTC, for example at 12:00, 12:05 and 12:10 for a period of "5m".
-        The clock of the leading process decides when a period begins.
+        Periods begin at multiples of their length in UTC, by the leader's clock: for "5m", at 12:00, 12:05 and so on.
 
-        Guaranteed: after the run for a period is recorded as done, the job never runs for this period again. The writes
-        that the job passes to `run.done(...)` are applied only once for each period. A run begins only after the
-        previous run has ended or its process has lost the leadership. A job that takes longer than its period therefore
-        delays the next run.
+        Guaranteed: once a period's run is recorded as done, the job never runs for it again, and the writes passed to
+        `run.done(...)` are applied once. A run begins only after the previous one has ended or its process has lost the
+        leadership, so a long run delays the next.
 
-        Not guaranteed: a job might *run* more than once for a period, because a process can die after the job has
-        finished and before the run is recorded as done. Send `run.id` to other systems as an idempotency key.
+        Not guaranteed: a job might *run* more than once for a period, because a process can die before the run is
+        recorded as done. Send `run.id` to other systems as an idempotency key.
 
-        With `on_crash="repeat"`, a job that raises an exception is called again after a pause, which grows with each
-        attempt. The exception is logged. If this process loses the leadership, another process takes over. When the
+        With `on_crash="repeat"`, an exception is logged, and the job is called again after a growing pause. When the
         leadership is lost, an asyncio job is cancelled, but a job on a thread must check `run.lost`.
 
         Args:
             period: "30s", "5m", "2h", "1d", whole seconds, or a `timedelta`.
-            job: function that gets the run as its argument. The blocking client calls the job on a thread. With
-                asyncio, the job should be a coroutine function, because a plain function blocks the event loop.
-            name: name of the schedule, which must be the same in all processes. By default, the name is `schedules/`
-                and the name of the function. The client stores the state of the last run in the key with this name.
+            job: gets the run as its argument. The blocking client calls it on a thread. With asyncio, it should be a
+                coroutine function, because a plain function blocks the event loop.
+            name: name of the schedule, the same in all processes; by default, `schedules/` and the name of the
+                function. The key with this name stores the state of the last run.
             missed: which periods to run later if no process could begin them within twice the TTL: only the "last"
                 period, "all" periods, or "none".
-            on_crash: what to do if a job fails or its process dies: "repeat" makes up to five attempts, and "skip"
-                gives up this run.
-            ttl: seconds after which another process replaces a process that has died.
+            on_crash: if a job fails or its process dies, "repeat" makes up to five attempts, and "skip" only one.
+            ttl: seconds after which another process replaces one that has died.
 
         Raises:
             ConfigError: an argument is invalid, or this client already has a schedule with this name.
@@ -756,17 +733,14 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return AsyncTxn(self)
 
     def __getitem__(self, key: Key) -> KeyReference:
-        """Refer to a key in the conditions of a transaction: `kv["config/mode"].value == b"blue"`. The expression
-        `kv["config/mode"]` sends no request.
-        """
+        """Refer to a key in a condition, without a request: `kv["config/mode"].value == b"blue"`."""
         return KeyReference(key)
 
     async def close(self) -> None:
         """Release locks and elections, and close the connections. Later calls raise `Cancelled`.
 
-        `close` does not release locks and elections whose lease was created by the caller. If no server answers within
-        half a second, the remaining locks and elections end when their leases expire. After `close`, the client no
-        longer renews leases that were created with `lease()`.
+        Leases from `lease()` are no longer renewed. Locks and elections on them end when they expire, and so do all
+        others if no server answers within half a second.
         """
         await self.sender.close()
 
@@ -800,9 +774,7 @@ class AsyncRange(AsyncIterator[KeyValue]):
 
     @property
     def revision(self) -> int:
-        """Revision at which all keys of the range are read; 0 until the first page was read, unless the caller has
-        requested a revision.
-        """
+        """Revision at which all keys are read; 0 until the first page was read, unless the caller has chosen one."""
         return self._pages.revision
 
     def __repr__(self) -> str:
@@ -826,10 +798,9 @@ class AsyncTxn(TxnBuilder):
         self._client = client
 
     async def commit(self, *, timeout: float | None = None) -> TxnResult:
-        """Apply the transaction atomically, at one revision.
+        """Apply the transaction atomically, at one revision. If a condition does not hold, `succeeded` is False.
 
         Raises:
-            RequestError: the request failed. The `outcome` of the exception says whether the write might have been
-                applied. If a condition does not hold, no exception is raised, and `succeeded` of the result is False.
+            RequestError: the request failed. Its `outcome` says whether the write might have been applied.
         """
         return await commit(self._client.sender, self, timeout)

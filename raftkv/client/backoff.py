@@ -22,23 +22,17 @@ KEYS_MAX: Final = 1000
 
 
 class Backoff:
-    """The pauses of one client between its changes of the same key. The client pauses only for keys that other clients
-    change, too.
-    """
+    """The pauses of one client between its changes of a key that other clients change, too."""
 
     def __init__(self) -> None:
         self._pauses: dict[bytes, float] = {}
 
     def pause_s(self, key: bytes) -> float:
-        """Return the seconds to wait before the client changes the key again. The time is random, so that several
-        clients do not retry at the same moment.
-        """
+        """Return the seconds to wait before the next change. They are random, so that clients do not retry at once."""
         return random.uniform(0, self._pauses.get(key, 0.0))
 
     def lost(self, key: bytes) -> None:
-        """Double the pause before the client's next change of the key, because another client has changed the key
-        first.
-        """
+        """Double the pause before the next change, because another client has changed the key first."""
         if len(self._pauses) > KEYS_MAX:
             self._pauses.clear()
         self._pauses[key] = min(max(PAUSE_MIN_S, 2 * self._pauses.get(key, 0.0)), PAUSE_MAX_S)

@@ -1,7 +1,7 @@
 """Reads and writes many keys at once, with several requests in flight.
 
-rows ─► chunks: up to 128 puts and 256 KiB, no key twice ─► window: up to 8 chunks in flight, no key in two of them
-─► done, in order
+Rows are cut into chunks of up to 128 puts and 256 KiB, with no key twice. Up to 8 chunks are in flight, with no key in
+two of them, and they are settled in order.
 """
 
 from __future__ import annotations
@@ -39,9 +39,7 @@ class Chunk:
     request: rpc_pb2.TxnRequest
 
     def operation(self, lease: int = 0) -> Operation[TxnResult]:
-        """Return the transaction that stores the rows. By default, the keys are attached to the lease that was passed
-        to the function `chunks`. If `lease` is not 0, the keys are attached to `lease` instead.
-        """
+        """Return the transaction that stores the rows. A `lease` other than 0 replaces the one given to `chunks`."""
         if lease:
             for put in self.request.success:
                 put.request_put.lease = lease
@@ -54,9 +52,7 @@ class Chunk:
 
 
 def chunks(rows: Rows, lease: SupportsIndex) -> Iterator[Chunk]:
-    """Split rows into chunks of limited size, without changing their order. Rows are read from the iterable only when
-    the caller requests the next chunk.
-    """
+    """Split rows into chunks of limited size, in order. They are read only when the next chunk is requested."""
     request, keys, size = rpc_pb2.TxnRequest(), set[bytes](), 0
     lease_id = calls.whole("lease", lease)
     for name, value in rows.items() if isinstance(rows, Mapping) else rows:
@@ -93,9 +89,7 @@ class Window:
         self._flying: deque[tuple[Chunk, Sent[TxnResult]]] = deque()
 
     def must_settle(self, chunk: Chunk | None) -> bool:
-        """Return whether the caller must wait for the oldest chunk in flight before it sends `chunk`. If `chunk` is
-        None, return whether any chunk is still in flight.
-        """
+        """Whether the oldest chunk in flight must be settled before `chunk` is sent; for None, whether there is one."""
         if chunk is None:
             return bool(self._flying)
         if len(self._flying) == CHUNKS_IN_FLIGHT:

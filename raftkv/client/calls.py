@@ -33,9 +33,7 @@ Value = str | bytes | int | float | Json
 """A value: bytes, text that is encoded as UTF-8, a number that is stored as text, or `Json`."""
 
 Old = KeyValue | Value | None | EllipsisType
-"""The required state of a key for `replace`: a result of `get`, a value, or `...` for any state. If the required state
-is None, `replace` stores nothing. The method `get` returns None for a missing key.
-"""
+"""What `replace` expects: a result of `get`, a value, or `...` for any. None, as for a missing key, never matches."""
 
 Sort = Literal["key", "version", "create_revision", "mod_revision", "value"]
 
@@ -107,9 +105,7 @@ def span(start: Key | None, end: Key | None, prefix: Key | None) -> tuple[bytes,
 
 
 def put_request(key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = False) -> rpc_pb2.PutRequest:
-    """Create a put. `lease` is the ID of a lease or a lease object. If the lease of a lease object is lost, this
-    function raises LeaseLost.
-    """
+    """Create a put. Raises LeaseLost if `lease` is a lease object that is lost."""
     lease_id = whole("lease", lease)
     return rpc_pb2.PutRequest(key=to_bytes(key), value=to_bytes(value, "value"), lease=lease_id, prev_kv=previous)
 
@@ -154,9 +150,7 @@ def range_request(
 def delete_request(
     key: Key | None = None, *, prefix: Key | None = None, end: Key | None = None, previous: bool = False
 ) -> rpc_pb2.DeleteRangeRequest:
-    """Create a request that deletes one key, the keys in `[key, end)`, or all keys with a prefix (`prefix=""`: all
-    keys).
-    """
+    """Create a request that deletes one key, the keys in `[key, end)`, or all with a prefix (`""`: all keys)."""
     if key is None and prefix is None:
         raise ConfigError("delete needs a key or a prefix")
     if key is not None and prefix is None and end is None:

@@ -1,8 +1,7 @@
 """Counters that several clients can increment, implemented with compare-and-swap.
 
-If several threads or tasks of one client increment a key at the same time, one transaction applies all their
-increments. Threads that share a client therefore do not conflict with each other. Different clients can conflict. After
-conflicts, `backoff` makes the clients pause, so that no client loses every time.
+One transaction applies all concurrent increments of a key by one client, so its threads do not conflict. Different
+clients can, and `backoff` then makes them pause, so that none loses every time.
 """
 
 from __future__ import annotations
@@ -24,19 +23,13 @@ from raftkv.errors import ConfigError, NotFound, Outcome
 from raftkv.pb import rpc_pb2
 
 SAME_TIME_S: Final = 0.05
-"""If the deadline of a transaction is less than this number of seconds after the deadline of a caller, the caller waits
-for the result of the transaction.
-"""
+"""A caller waits for the result of a transaction whose deadline is at most this much later than its own."""
 KNOWN_MAX: Final = 1000
-"""Maximum number of counters whose last known value is stored. If the stored value is still current, an increment needs
-only one transaction.
-"""
+"""Maximum number of counters whose last value is cached. With a current value, an increment takes one transaction."""
 
 
 Place = tuple[bytes, int, int | None]
-"""The key of a counter, and the lease and the TTL for this key. Increments share a transaction only if their key, lease
-and TTL are equal.
-"""
+"""Key, lease and TTL of a counter. Increments share a transaction only if all three are equal."""
 
 
 @dataclass(slots=True, eq=False)
@@ -59,15 +52,11 @@ class Increment:
 
     @property
     def outcome(self) -> Outcome:
-        """The outcome to report if the caller of the increment times out now. The outcome is UNKNOWN if the increment
-        was already sent, and NOT_APPLIED if it was not.
-        """
+        """The outcome to report if the caller times out now: UNKNOWN if the increment was sent."""
         return Outcome.UNKNOWN if self.sent_until else Outcome.NOT_APPLIED
 
     def expire(self) -> None:
-        """Report a timeout to the caller that requested an increment. If the transaction with this increment has nearly
-        the same deadline, the caller gets the error of the transaction instead, because this error is more specific.
-        """
+        """Report a timeout, unless the transaction has nearly the same deadline: its error is more specific."""
         is_told = bool(self.sent_until) and self.sent_until - self.until < SAME_TIME_S
         if not self.counted.done() and not is_told:
             self.counted.set_exception(too_late("others who count on this key had no answer yet", self.outcome))
@@ -85,23 +74,7 @@ class Counters:
     async def add(
         self, engine: Engine, key: bytes, by: int, *, least: int | None, lease: int, ttl: int | None, timeout: float
     ) -> int | None:
-        """Add a number to a counter, and return the new value. If the new value would be less than `least`, change
-        nothing and return None.
-
-        Args:
-            engine: sends the requests of the client.
-            key: key of the counter.
-            by: amount to add.
-            least: smallest allowed result; None: no limit.
-            lease: new lease of the key; 0: keep the current one.
-            ttl: lifetime of the key in seconds, if the key does not exist yet; None: no limit.
-            timeout: seconds.
-
-        Raises:
-            ConfigError: the value of the key is not a whole number.
-            RequestError: the request failed. The `outcome` of the exception says whether the write might have been
-                applied.
-        """
+        """Add a number to a counter, and return the new value; see `AsyncClient.increment`."""
         loop = asyncio.get_running_loop()
         increment = Increment(by, least, loop.time() + timeout, loop.create_future())
         place = (key, lease, ttl)
@@ -158,9 +131,7 @@ class Counters:
                 self._known.clear()
 
     async def _swap(self, engine: Engine, place: Place, together: list[Increment], until: float) -> list[int | None]:
-        """Apply several increments of one counter in a transaction, which is repeated after conflicts. Returns the
-        value of the counter after each increment, or None for an increment that is not allowed.
-        """
+        """Apply increments in one transaction, repeated after conflicts. Returns their results; see `_added`."""
         key, lease, ttl = place
         conflicts = 0
         known = self._known.pop(key, None)
@@ -191,9 +162,8 @@ class Counters:
 
 
 def _added(start: int, together: list[Increment]) -> tuple[int | None, list[int | None]]:
-    """Apply increments to a counter's value. Returns the value to store, and a list with the value that the counter has
-    after each increment. The list contains None for each increment that is not allowed. If no increment is allowed, the
-    value to store is None.
+    """Return the value to store, and the value after each increment. An increment that is not allowed gets None, and if
+    none is allowed, there is no value to store.
     """
     number, numbers = start, list[int | None]()
     for increment in together:
@@ -205,9 +175,7 @@ def _added(start: int, together: list[Increment]) -> tuple[int | None, list[int 
 
 
 def _request(key: bytes, known: KeyValue | None, number: int | None, lease: int) -> rpc_pb2.TxnRequest:
-    """Create a transaction that stores the new value of a counter if the key has not changed. Without a new value, the
-    transaction stores nothing. Whether or not a value is stored, the response contains the current state of the key.
-    """
+    """Create a transaction that reads the key, and stores the new value, if any, unless the key has changed."""
     get = rpc_pb2.RequestOp(request_range=rpc_pb2.RangeRequest(key=key))
     builder = TxnBuilder().when(unchanged(key, known))
     if number is not None:

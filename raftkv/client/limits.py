@@ -17,22 +17,14 @@ DEFAULT_TIMEOUT_S = 5.0
 
 
 def checked_timeout(timeout: float) -> float:
-    """Check a timeout.
-
-    Raises:
-        ConfigError: the timeout is not a positive number of seconds.
-    """
+    """Return `timeout`, or raise ConfigError unless it is a positive number of seconds."""
     if not is_between(0, timeout, 1e6):
         raise ConfigError(f"timeout is {timeout!r}; it must be a number of seconds greater than 0")
     return timeout
 
 
 def checked_patience(timeout: float | None) -> float | None:
-    """Check the time limit that a caller has set for a wait.
-
-    Raises:
-        ConfigError: the time limit is not a number.
-    """
+    """Return the time limit of a wait, or raise ConfigError unless it is a number or None."""
     if timeout is not None and not is_between(-inf, timeout, inf):
         raise ConfigError(f"timeout is {timeout!r}; it must be a number of seconds, or None for no limit")
     return timeout

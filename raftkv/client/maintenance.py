@@ -53,15 +53,11 @@ class AsyncMaintenance:
         return f"<raftkv maintenance of {', '.join(self._client.sender.access.endpoints)}>"
 
     async def alarms(self, *, timeout: float | None = None) -> tuple[Alarm, ...]:
-        """Return all active alarms. While a CORRUPT alarm is active, the cluster rejects all writes. While a NOSPACE
-        alarm is active, the cluster rejects writes that add data.
-        """
+        """Return the active alarms. With CORRUPT, the cluster rejects all writes; with NOSPACE, those that add data."""
         return await self._client.sender.send(alarms(), timeout)
 
     async def disarm(self, alarm: Alarm | None = None, *, timeout: float | None = None) -> tuple[Alarm, ...]:
-        """Clear one alarm or all alarms, and return the cleared alarms. If the database of the member still exceeds its
-        quota, the member raises the NOSPACE alarm again.
-        """
+        """Clear one alarm or all, and return them. NOSPACE is raised again if the database still exceeds its quota."""
         active = await self._client.sender.send(alarms(), timeout) if alarm is None else (alarm,)
         return tuple([one for each in active for one in await self._client.sender.send(disarm(each), timeout)])
 
@@ -198,9 +194,7 @@ async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float)
 
 
 async def _begin(connection: Connection, timeout_s: float) -> tuple[GrpcCall, bytes | None]:
-    """Request a snapshot. Returns the call and its first message. If the login token of the client has expired since its
-    last request, the function requests a new token.
-    """
+    """Begin the call, with a new login token if the old one has expired. Returns it with its first message."""
     for may_log_in_again in (True, False):
         await connection.log_in(timeout_s)
         began = time.monotonic()

@@ -1,6 +1,4 @@
-"""An `Operation` contains the request of one caller, and later passes the result to this caller. `batch_request`
-encodes several operations as one batch.
-"""
+"""An `Operation` carries one caller's request and result. `batch_request` encodes several as a batch."""
 
 from __future__ import annotations
 
@@ -97,18 +95,13 @@ class Waiter(Protocol):
 
 
 SIGNALS_S: Final = 0.5
-"""Interval at which a waiting thread checks for signals. If a signal arrives just before the main thread starts to
-wait, Python does not run the signal's handler at once. Without this regular check, the handler would run only after the
-response or another signal has arrived.
+"""Interval at which a waiting thread checks for signals. The handler of a signal that arrives just before the main
+thread starts to wait would otherwise run only after the response.
 """
 
 
 class ThreadWaiter:
-    """Lets a thread sleep until the result of an operation arrives.
-
-    A `ThreadWaiter` uses a plain `threading.Lock`, because a `concurrent.futures.Future` takes several times as long if
-    only one thread waits.
-    """
+    """Lets a thread sleep until a result arrives, on a plain lock: a `Future` takes several times as long."""
 
     __slots__ = ("_exception", "_lock", "_result", "_set")
 
@@ -124,18 +117,14 @@ class ThreadWaiter:
         return self._set
 
     def set_result(self, result: Any) -> None:
-        """Store the result, and wake the thread that waits for it. This method is called at most once, on the event
-        loop's thread.
-        """
+        """Store the result, and wake the waiting thread. Called at most once, on the event loop."""
         assert not self._set, "an operation was answered twice"
         self._set = True
         self._result = result
         self._lock.release()
 
     def set_exception(self, exception: BaseException) -> None:
-        """Store the exception, and wake the thread that waits for it. This method is called at most once, on the event
-        loop's thread.
-        """
+        """Store the exception, and wake the waiting thread. Called at most once, on the event loop."""
         assert not self._set, "an operation was answered twice"
         self._set = True
         self._exception = exception
@@ -221,9 +210,7 @@ class Operation(Generic[T]):
 
     @property
     def outcome_unsent(self) -> Outcome:
-        """The outcome to report if the client gives up the operation now. The outcome is UNKNOWN if an earlier attempt
-        might have been applied, and NOT_APPLIED otherwise.
-        """
+        """The outcome to report if the client gives up now: UNKNOWN if an earlier attempt might have been applied."""
         return Outcome.UNKNOWN if self.in_doubt else Outcome.NOT_APPLIED
 
     def settle(self, response: Any) -> None:
@@ -238,12 +225,10 @@ class Operation(Generic[T]):
 
 
 def batch_request(operations: Iterable[Operation[Any]]) -> bytes:
-    """Encode a `store.BatchRequest` with requests that are already encoded.
+    """Encode a `store.BatchRequest` from encoded requests, in a tenth of the time that protobuf would take.
 
-    Each operation becomes one element of the field `commands`. This element contains the request. For a write in a
-    session, the element also contains the ID of the session and the sequence number of the write. Encoding a batch by
-    hand takes a tenth of the time that protobuf would take. Each batch contains the field `settled_below` only once per
-    session, in the session's first write.
+    Each operation is one element of `commands`. A write in a session also has the session's ID and its sequence number,
+    and the first write of each session has `settled_below`.
     """
     parts: list[bytes] = []
     last: Numbering | None = None

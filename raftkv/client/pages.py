@@ -1,17 +1,14 @@
 """Reads a long range in pages at one revision, and decides which page to request next.
 
-The first response sets the revision for all later pages. All pages together are therefore a consistent snapshot, even
-if reading takes long and other clients write in the meantime. The client adapts the number of keys per page to the size
-of the keys and values.
+The first response sets the revision, so all pages together are a consistent snapshot however long reading takes. The
+number of keys per page adapts to the size of the keys and values.
 
-The first page is an ordinary request, because most ranges are short. If the server has the RPC `RangeStream`, the
-client requests later pages as streams. The pages of a stream can be larger than those of ordinary requests, because the
-server reads and sends a stream in steps.
+The first page is an ordinary request, because most ranges are short. Later pages use `RangeStream` if the server has
+it. They can then be larger, because the server reads and sends a stream in steps.
 
-For each request, a server counts all keys in the requested range, even if only a few of them fit into the response. The
-client therefore divides the range into *subranges* of several pages, and requests each page from one subrange only. The
-client estimates the end of a subrange from the keys of the previous page. If a subrange ends before a page is full, the
-next page begins with the next subrange.
+A server counts all keys in a requested range, even if few fit into the response. Each page is therefore requested from
+a *subrange* of several pages, whose end is estimated from the keys of the previous page. If a subrange ends before a
+page is full, the next page begins with the next subrange.
 """
 
 from __future__ import annotations
@@ -57,9 +54,7 @@ class Pages:
         self._asked_at = now()
         self._end = request.range_end
         self._common = b""
-        """Common prefix of the keys in the last full page. The client removes bytes from the end of the common prefix
-        to find a key at which the next request can end.
-        """
+        """Common prefix of the keys in the last full page. It is shortened to find where the next request can end."""
         self._step = 1
         # Read the range page by page only if the keys arrive in ascending order. Each page then starts after the last
         # key of the previous page.
@@ -103,17 +98,13 @@ class Pages:
         return items
 
     def _set_end(self, end: bytes) -> None:
-        """Set the end of the key range in the next request to `end`. If the whole range ends before `end`, use the end
-        of the whole range.
-        """
+        """End the next request at `end`, or at the end of the whole range if that comes first."""
         is_open = self._end == WHOLE_END
         self._request.range_end = self._end if end == WHOLE_END or not (is_open or end < self._end) else end
 
 
 def _some_pages_behind(first: bytes, last: bytes, common: int) -> bytes:
-    """Estimate a key that is a few pages (`_STRETCH_PAGES`) after the current page. The next request reads only keys
-    before the estimated key. The estimate is based on the first and the last key of the current page.
-    """
+    """Estimate the key `_STRETCH_PAGES` pages ahead, from the first and the last key of the current page."""
     here, there = (
         int.from_bytes(key[common:][:_COMPARED_BYTES].ljust(_COMPARED_BYTES, b"\0")) for key in (first, last)
     )
@@ -124,8 +115,6 @@ def _some_pages_behind(first: bytes, last: bytes, common: int) -> bytes:
 
 
 def _next_size(count: int, size: int, took_s: float) -> int:
-    """Return the number of keys to request for the next page, given the number of keys, the size and the duration of
-    the last page.
-    """
+    """Return the number of keys for the next page, from the keys, bytes and duration of the last."""
     growth = min(_GROWTH_MAX, _PAGE_BYTES / max(size, 1), _PAGE_S / max(took_s, 1e-3))
     return max(1, min(int(count * growth), PAGE_MAX))

@@ -45,9 +45,7 @@ class Sent(Protocol[R_co]):
 
 
 class SendingClient(Protocol):
-    """The interface that transactions and other objects need to send requests through a client. Objects that send
-    requests keep a reference to the client, because a blocking client is closed when it is garbage-collected.
-    """
+    """A client, for objects that send through it. Their reference keeps a blocking client from being collected."""
 
     @property
     def sender(self) -> Sender: ...
@@ -91,9 +89,7 @@ class Sender:
         raise NotImplementedError
 
     async def send_to(self, operation: Operation[T], endpoint: str | None, timeout: float | None) -> T:
-        """Send a request to the given endpoint. If `endpoint` is None, send the request to the endpoint that the client
-        is using.
-        """
+        """Send a request to `endpoint`; for None, to the one that the client is using."""
         if endpoint is None:
             return await self.send(operation, timeout)
         seconds, address = self.seconds(timeout), self.access.address_of(endpoint)
@@ -106,9 +102,7 @@ class Sender:
         ttl: int | None,
         timeout: float | None,
     ) -> Coroutine[Any, Any, T]:
-        """Write a key with a lease, or a key that expires after `ttl` seconds. The function `make` creates the request
-        from the ID of the lease.
-        """
+        """Write a key with a lease or a TTL. `make` creates the request from the ID of the lease."""
         lifetime = checked_lifetime(ttl, lease)
         if lifetime is None:
             return self.send(make(lease), timeout)
@@ -138,12 +132,9 @@ class Sender:
         raise NotImplementedError
 
     async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = False) -> T:
-        """Run a coroutine on the client's event loop.
+        """Run the coroutine that `work` creates on the client's event loop.
 
-        Args:
-            work: function that creates the coroutine.
-            is_repeatable: if a fork of the process stops the coroutine, run it again, even if it had an effect. By
-                default, the client repeats the coroutine only if the coroutine had no effect.
+        If a fork stops it, it runs again, provided that it had no effect or `is_repeatable` is set.
         """
         raise NotImplementedError
 
@@ -194,9 +185,8 @@ class AsyncSender(Sender):
         return self._engine
 
     def revision_now(self, key: bytes, timeout: float) -> asyncio.Future[rpc_pb2.RangeResponse] | None:
-        """Request the store's revision, and return the response as a future. All later requests of the client wait
-        until this response has arrived. Returns None if the client cannot send requests now, for
-        example because no event loop is running yet.
+        """Request the store's revision; all later requests wait for the response. Returns None if the client cannot
+        send now, for example because no event loop is running yet.
         """
         try:
             engine = self.engine()
@@ -252,10 +242,7 @@ class BlockingSender(Sender):
 
 
 class _BlockingResult(Generic[T]):
-    """The result of a request of the blocking client. If a coroutine awaits a `_BlockingResult`, the whole thread waits
-    until the result has arrived, and the coroutine is not suspended. A coroutine that awaits only objects of this class
-    therefore never suspends.
-    """
+    """An awaitable result that blocks the whole thread, and never suspends the coroutine."""
 
     def __init__(self, wait: Callable[[], T]) -> None:
         self._wait = wait

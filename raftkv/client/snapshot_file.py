@@ -27,9 +27,7 @@ class Writable(Protocol):
 
 
 class SnapshotFile:
-    """Writes received data to a file, and checks the SHA-256 digest at the end of the data. Only one thread may use
-    this object at a time.
-    """
+    """Writes received data to a file, and checks the SHA-256 digest at its end. Not thread-safe."""
 
     def __init__(self, file: Writable) -> None:
         self._file = file

@@ -1,6 +1,4 @@
-"""The blocking client. Most methods run the coroutines of `AsyncClient` (see `blocking`), whose docstrings also apply
-here.
-"""
+"""The blocking client. Most methods run the coroutines of `AsyncClient`, and have their docstrings."""
 
 from __future__ import annotations
 
@@ -73,9 +71,7 @@ class Txn(TxnBuilder):
 
 
 class Attempt(AttemptBase):
-    """One attempt of `Client.transact`. All reads see the same revision, and all writes are applied together at the end
-    of the attempt.
-    """
+    """One attempt of `Client.transact`. All reads see one revision, and all writes are applied together at its end."""
 
     get = blocking(AsyncAttempt.get)
     require = blocking(AsyncAttempt.require)
@@ -281,9 +277,7 @@ class Client(Closing):
         return f"<raftkv client of {', '.join(self.endpoints)}{' (closed)' if self._closed else ''}>"
 
     def _kept(self, user: U) -> U:
-        """Store a reference to this client in an object that uses it, so that the client stays open while the object
-        exists.
-        """
+        """Make an object refer to this client, which then stays open as long as the object exists."""
         user.client = self
         return user
 

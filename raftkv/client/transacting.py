@@ -69,9 +69,7 @@ class AttemptBase:
         self._write(operation.op.request_delete_range.key, operation.op)
 
     def _write(self, key: bytes, operation: rpc_pb2.RequestOp) -> None:
-        """Add a write to the transaction. An earlier write to the same key is removed, because a transaction can change
-        each key only once.
-        """
+        """Add a write. It replaces an earlier one to the same key, which a transaction can change only once."""
         others = [one for one in self._writes.request.success if _key_of(one) != key]
         del self._writes.request.success[:]
         self._writes.request.success.extend([*others, operation])
@@ -91,14 +89,10 @@ class AttemptBase:
 
 
 class AsyncAttempt(AttemptBase):
-    """One attempt of `AsyncClient.transact`. All reads see the same revision, and all writes are applied together at
-    the end of the attempt.
-    """
+    """One attempt of `AsyncClient.transact`. All reads see one revision, and all writes are applied at its end."""
 
     async def get(self, key: Key) -> KeyValue | None:
-        """Read a key. If this attempt has already written the key, the result contains the new value. Returns None if
-        the key does not exist.
-        """
+        """Read a key, including this attempt's own writes. Returns None if it does not exist."""
         return await self.find(key)
 
     async def require(self, key: Key) -> KeyValue:
@@ -133,9 +127,7 @@ class _Transaction:
         return await self._sender.send(calls.txn(builder.request), self.left_s)
 
     async def read(self, key: bytes, revision: int) -> tuple[KeyValue | None, int]:
-        """Read a key. Returns the key and the revision at which it was read. With `revision=0`, the key is read at the
-        current revision.
-        """
+        """Read a key at `revision` (0: the current one). Returns it with the revision of the read."""
         if revision:
             return await self._sender.send(calls.get(key, revision=revision), self.left_s), revision
         if not self._turn and self._sender.contention.is_expected(key):
@@ -149,9 +141,7 @@ class _Transaction:
         self.known, self.known_revision = dict(zip(keys, _items(found), strict=True)), found.revision
 
     def conflicted(self, keys: list[bytes], found: TxnResult) -> None:
-        """Record a conflict. The failed transaction has read the current keys, so store these keys for the next
-        attempt.
-        """
+        """Record a conflict, and keep the keys that the failed transaction has read for the next attempt."""
         self._sender.contention.note(keys)
         if self._turn:
             # Until this transaction has its turn, other transactions of the same client can cause conflicts.
@@ -173,8 +163,7 @@ class _Transaction:
             await self._sender.run(lambda _: asyncio.sleep(pause_s), is_repeatable=True)
 
     async def prepare_again(self) -> None:
-        """Prepare the next attempt after a conflict. Transactions of this client that had a conflict run one after the
-        other, so this transaction might have to wait for the others.
+        """Prepare the next attempt after a conflict, and wait for this client's other conflicting transactions.
 
         Raises:
             DeadlineExceeded: there is no time left for another attempt. The transaction was not applied.
@@ -219,9 +208,7 @@ class _Transaction:
 async def transact(
     sender: Sender, attempt: Callable[[_Transaction], Any], function: Callable[[Any], Any], timeout: float | None
 ) -> Any:
-    """Run a function that reads and writes keys as one transaction; see `AsyncClient.transact`. The function `attempt`
-    creates a new argument for each call of `function`.
-    """
+    """See `AsyncClient.transact`. `attempt` creates a new argument for each call of `function`."""
     transaction = _Transaction(sender, sender.seconds(timeout))
     try:
         while True:

@@ -147,18 +147,14 @@ class CounterChange:
 
 @dataclass(frozen=True, slots=True)
 class TxnOperation:
-    """One operation in a transaction. If the operation increments a counter, `counter` describes the increment, and
-    `op` is filled in only after the counter was read.
-    """
+    """One operation in a transaction. For an increment, `op` is filled in only after its `counter` was read."""
 
     op: rpc_pb2.RequestOp
     counter: CounterChange | None = None
 
 
 class Operations:
-    """Creates the operations of transactions, for example `kv.op.put(...)`. The arguments are those of the client's
-    methods.
-    """
+    """Creates the operations of transactions, such as `kv.op.put(...)`, with the arguments of the client's methods."""
 
     __slots__ = ()
 
@@ -171,9 +167,7 @@ class Operations:
         return TxnOperation(rpc_pb2.RequestOp(request_put=request))
 
     def get(self, key: Key) -> TxnOperation:
-        """Read one key. The result of this operation is a `RangeResult`, whose attribute `first` is the key, or None if
-        the key does not exist.
-        """
+        """Read one key. The result is a `RangeResult`, whose `first` is None if the key does not exist."""
         return TxnOperation(rpc_pb2.RequestOp(request_range=calls.get_request(key)))
 
     def range(
@@ -229,16 +223,12 @@ OPERATIONS = Operations()
 
 
 class TxnBuilder:
-    """Builds a transaction. `when`, `then` and `otherwise` can be called several times, and each call adds to the
-    earlier ones.
-    """
+    """Builds a transaction. `when`, `then` and `otherwise` can be called several times, and add to earlier calls."""
 
     def __init__(self) -> None:
         self.request = rpc_pb2.TxnRequest()
         self.counters: dict[int, CounterChange] = {}
-        """The counters that this transaction increments. The dictionary key is the index of the increment among the
-        operations that were passed to the method `then`.
-        """
+        """The counters that this transaction increments, by their index among the operations of `then`."""
 
     def __repr__(self) -> str:
         request = self.request

@@ -30,12 +30,9 @@ T = TypeVar("T")
 EARLY: Final = 0.01
 """A key can expire earlier than requested, by at most this fraction of its TTL."""
 KEYS_MAX: Final = 1000
-"""Maximum number of keys that are attached to one lease. When a lease expires, servers delete all its keys in one step.
-"""
+"""Maximum number of keys on one lease, because servers delete all of them in one step when it expires."""
 KEYS_SPARE: Final = KEYS_MAX // 2
-"""The client requests the next lease early, when the current lease has room for only `KEYS_SPARE` more keys. A program
-that writes many keys therefore does not wait for a new lease.
-"""
+"""The next lease is requested when the current one has room for only this many keys, so that no write waits."""
 GRANT_S: Final = 5.0
 """Time limit for the request of the next lease."""
 
@@ -69,17 +66,7 @@ class ExpiryLeases:
         """Requests for leases that will be needed soon."""
 
     async def write(self, make: Callable[[int], Operation[T]], ttl: int, timeout: float) -> T:
-        """Write a key that expires after a TTL.
-
-        Args:
-            make: function that creates the request, given the ID of a lease.
-            ttl: seconds from this call until the key expires.
-            timeout: seconds.
-
-        Raises:
-            RequestError: the request failed. The `outcome` of the exception says whether the write might have been
-                applied.
-        """
+        """Write a key that expires `ttl` seconds after this call. `make` creates the request from the ID of a lease."""
         asked_at = now()
         end = asked_at + timeout
         while True:
@@ -119,10 +106,7 @@ class ExpiryLeases:
         return self._attach(lease, keys, ttl, asked_at)
 
     def forget(self, error: RequestError) -> bool:
-        """If `error` says that a lease does not exist, stop attaching keys to the leases that the client has requested
-        so far. A requested lease can disappear because someone has revoked it, or because the state of the servers was
-        replaced.
-        """
+        """If `error` says that a lease is missing, drop all leases: one was revoked, or the store was replaced."""
         is_gone = error.message == LEASE_NOT_FOUND
         if is_gone:
             self._leases.clear()

@@ -1,6 +1,4 @@
-"""The results of client calls. All results are immutable. The blocking client and the asyncio client return the same
-types.
-"""
+"""The immutable results of calls, which are the same for both clients."""
 
 from __future__ import annotations
 
@@ -85,9 +83,7 @@ class PutResult:
 
 @dataclass(frozen=True, slots=True)
 class DeleteResult:
-    """The result of a deletion. `deleted` is the number of deleted keys. If requested, `previous` contains these keys
-    with their values.
-    """
+    """The result of a deletion: the number of `deleted` keys and, if requested, their `previous` values."""
 
     revision: int
     deleted: int
@@ -96,9 +92,7 @@ class DeleteResult:
 
 @dataclass(frozen=True, slots=True)
 class RangeResult:
-    """The result of reading a range of keys at one revision. `items` contains the keys, and `count` is the number of
-    keys in the whole range, even if a limit was given.
-    """
+    """Keys of a range at one revision. `count` is the number in the whole range, even if a limit was given."""
 
     revision: int
     items: tuple[KeyValue, ...]
@@ -121,9 +115,7 @@ class IncrementResult:
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """`succeeded` is True if all conditions held. `responses` contains the results of the applied operations, in the
-    order of the operations.
-    """
+    """`succeeded` says whether all conditions held. `responses` has the results of the applied operations, in order."""
 
     succeeded: bool
     revision: int

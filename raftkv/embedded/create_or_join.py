@@ -1,12 +1,10 @@
 """Decides whether a member without data creates a new cluster, or joins an existing one.
 
-Every host is started with the same list of all hosts. The host with the lowest URL creates the cluster alone, and the
-other hosts join this cluster. The host with the lowest URL first waits until every other host has answered that it has
-no data. As long as one host has the data of the cluster, hosts that have lost their data join this cluster or wait for
-it, and never create a second one.
+Every host has the same list of hosts. The one with the lowest URL creates the cluster alone, after all others have
+answered that they have no data, and they join it. As long as one host has the data, hosts that have lost theirs join it
+or wait, and never create a second cluster.
 
-A member without data serves only the method `Meet` on its peer port. Two members exchange their member tables with the
-method `Meet`. A member without data returns an empty member table.
+A member without data serves only `Meet` on its peer port, which exchanges member tables, and returns an empty one.
 """
 
 from __future__ import annotations
@@ -35,9 +33,7 @@ log = logging.getLogger("raftkv.server")
 ASK_AGAIN_S: Final = 0.1
 ADDRESS_ATTEMPTS: Final = 5
 ADDRESS_AGAIN_S: Final = 1.0
-"""Pause, in seconds, between two attempts to connect to this host at its own address. Another host might have the same
-address, and the pause gives that other host time to open its port.
-"""
+"""Pause between two attempts to connect to the own address, so that another host with it has time to open its port."""
 
 
 def own_url(urls: Sequence[str]) -> str:
@@ -53,9 +49,7 @@ def own_url(urls: Sequence[str]) -> str:
 
 
 def is_this_host(name: str) -> bool:
-    """Return whether a host name or address belongs to this host, by binding a socket to it. This function sends no
-    packet.
-    """
+    """Whether a host name or address belongs to this host. A socket is bound to it, and no packet is sent."""
     with suppress(OSError, UnicodeError):
         for family, _, _, _, address in socket.getaddrinfo(name, 0, type=socket.SOCK_DGRAM):
             with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -191,9 +185,7 @@ async def why_foreign(config: ServerConfig, hosts: Sequence[str]) -> str:
 
 
 async def _ask_all(urls: Sequence[str], tls: Tls | None) -> tuple[dict[str, peer_pb2.Roster], str]:
-    """Ask hosts for their member tables. Return the member tables in a dictionary with the hosts' URLs as keys. Also
-    return a text with the errors of the hosts that did not answer.
-    """
+    """Ask hosts for their member tables. Returns these by URL, and the errors of the silent hosts as text."""
     answers = dict(zip(urls, await asyncio.gather(*(_ask(url, tls) for url in urls)), strict=True))
     rosters = {url: found for url, found in answers.items() if isinstance(found, peer_pb2.Roster)}
     return rosters, "; ".join(f"{url}: {found}" for url, found in answers.items() if isinstance(found, str))

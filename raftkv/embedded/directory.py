@@ -51,11 +51,7 @@ class Settings:
 
     @classmethod
     def from_json(cls, given: dict[str, Any]) -> Settings:
-        """Read settings that another version of raftkv has written, possibly with fewer or more fields.
-
-        After an upgrade of raftkv, a worker that still runs the old version might start a member with the new version.
-        A member with the new version can therefore get settings in the old format.
-        """
+        """Read settings with fewer or more fields, too: after an upgrade, an old worker might start a new member."""
         known: dict[str, Any] = {field.name: given[field.name] for field in fields(cls) if field.name in given}
         known |= {name: tuple(value) for name, value in known.items() if isinstance(value, list)}
         return cls(**known)
@@ -162,9 +158,7 @@ def _fits(directory: Path) -> bool:
 
 
 def _check_only_ours(path: Path) -> None:
-    """Raises ConfigError if other users have access to the directory, and it contains files that do not belong to the
-    member. Other users might need the files that do not belong to the member.
-    """
+    """Raise ConfigError if other users have access to the directory, and it has foreign files that they might need."""
     names = {one.name for one in path.iterdir()} - _OURS - _IGNORED
     foreign = sorted(name for name in names if not name.startswith(("member.", ".node.restoring")))
     if foreign:

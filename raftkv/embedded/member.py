@@ -27,9 +27,7 @@ PEER_PORT: Final = 2380
 START_S: Final = 60.0
 LINGER_S: Final = 10.0
 TIMEOUT_S: Final = 10.0
-"""Default timeout of requests, in seconds. Requests of this client need more time than those of other clients, because
-they wait while their only endpoint, the member, restarts.
-"""
+"""Default timeout of requests. It is longer than usual, because they wait while the only endpoint restarts."""
 _CLUSTER: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
@@ -189,11 +187,7 @@ def _supervisor(
 
 
 def _words(flags: str | Iterable[str]) -> tuple[str, ...]:
-    """Return the argument `flags` as separate words. If `flags` is a string, it is split as in a shell.
-
-    Raises:
-        ConfigError: a quotation mark is missing, or an item of the list is not text.
-    """
+    """Return `flags` as separate words. A string is split as in a shell."""
     try:
         words = tuple(shlex.split(flags) if isinstance(flags, str) else flags)
     except ValueError as error:

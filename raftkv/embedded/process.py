@@ -1,6 +1,4 @@
-"""The process that runs the cluster member of an application. `supervisor.py` starts this process with the command
-`python -m raftkv.embedded.process SETTINGS`.
-"""
+"""The member's process, which `supervisor.py` starts as `python -m raftkv.embedded.process SETTINGS`."""
 
 from __future__ import annotations
 
@@ -54,17 +52,11 @@ LOG_BYTES_MAX: Final = 10 * 1024 * 1024
 LOG_FILES_OLD: Final = 2
 HAND_OVER_S: Final = 2.0
 RELEASE_S: Final = 5.0
-"""Time, in seconds, for which a member keeps running after SIGTERM, so that its workers can release their locks.
-Service managers send SIGTERM to the member and its workers at the same time.
-"""
+"""Time for workers to release their locks after SIGTERM, which service managers send to all processes at once."""
 CLUSTER_VERSION_WAIT_S: Final = 86_400.0
-"""After an upgrade of the application, the cluster uses no new features of raftkv for this number of seconds, so that
-the previous version can be installed again.
-"""
+"""For this long after an upgrade, the cluster uses no new features, so that the previous version can return."""
 REPORT_S: Final = 1.0
-"""A member that fails to start waits this number of seconds, so that the worker that has started it can connect and
-read the reason.
-"""
+"""A member that fails to start waits this long, so that its worker can connect and read the reason."""
 LOOK_AGAIN_S: Final = 0.05
 PUBLISH_AGAIN_S: Final = 1.0
 ANSWER_S: Final = 5.0
@@ -86,9 +78,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _take_over(home: Home) -> None:
-    """Make the running member stop, and then lock the file `start.lock` until this process ends. A new member calls
-    this function only after its imports, which take time, so that the old member keeps running in the meantime.
-    """
+    """Stop the running member, and lock `start.lock` for good. Called after the slow imports, to keep the gap short."""
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as worker:
         worker.connect(str(home.socket("member")))
         worker.send(b"replace\n")
@@ -186,9 +176,7 @@ class _Member:
         self._attendance.tell("starting", text=reason)
 
     async def _accompany(self, server: Server) -> None:
-        """Tell the workers when the node is ready. The method ends when all workers have disconnected, when a member
-        with a newer version takes over, or after SIGTERM.
-        """
+        """Report readiness, and run until all workers have left, a newer member takes over, or SIGTERM arrives."""
         self.has_started = True
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._terminated.set)
         async with asyncio.TaskGroup() as group:
@@ -231,9 +219,7 @@ class _Member:
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def _publish_address(self, node: Node) -> None:
-        """Update the peer URLs of this host in the member table if its address has changed, or if this host was the
-        only one until now.
-        """
+        """Update this host's peer URLs in the member table, if its address has changed or it was the only host."""
         urls = self._config.peer_urls
         while not await is_listed_at(urls, node):
             if why := await why_foreign(self._config, self._hosts):
@@ -322,11 +308,7 @@ def parsed_flags(words: Sequence[str]) -> MemberFlags:
 
 
 def _configured(home: Home, settings: Settings, flags: MemberFlags) -> tuple[ServerConfig, tuple[str, ...]]:
-    """Return the settings of the node, and the peer URLs of all hosts in the list.
-
-    Raises:
-        ConfigError: a flag is invalid, or the address of this host cannot be determined.
-    """
+    """Return the settings of the node, and the peer URLs of all listed hosts."""
     scheme = "https" if flags.values.get("peer_cert_file") or flags.values.get("peer_auto_tls") else "http"
     urls = [f"{scheme}://{host}" for host in settings.hosts]
     sockets = {name: f"unix://{home.socket(name)}" for name in ("kv", "peer")}
@@ -360,9 +342,7 @@ def _configured(home: Home, settings: Settings, flags: MemberFlags) -> tuple[Ser
 
 
 class _Log(RotatingFileHandler):
-    """The log file of the member, which also receives everything that the interpreter writes to standard output and
-    standard error.
-    """
+    """The member's log file, which also receives standard output and standard error."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path, maxBytes=LOG_BYTES_MAX, backupCount=LOG_FILES_OLD, encoding="utf-8")

@@ -47,27 +47,18 @@ settings_log = logging.getLogger("raftkv.member")
 
 LOOK_AGAIN_S: Final = 0.02
 LOOK_AGAIN_S_MAX: Final = 0.2
-"""Maximum pause, in seconds, between two attempts of a worker to connect to a member that is starting. Many workers
-might try to connect to a starting member at the same time.
-"""
+"""Maximum pause between two attempts to connect to a starting member. Many workers might try at once."""
 PAUSE_MIN_S: Final = 0.5
 PAUSE_MAX_S: Final = 30.0
-"""Maximum pause, in seconds, between two failed starts of the member. Each pause between failed starts is twice as long
-as the one before.
-"""
+"""Maximum pause between two failed starts of the member. The pause doubles each time."""
 REPLACE_AGAIN_S: Final = 2.0
 NEWER_FIRST_S: Final = 2.0
-"""After a member was replaced, workers with an older version wait for this number of seconds before they start a
-member, so that a newer worker can start it first.
-"""
+"""After a member was replaced, older workers wait this long before they start one, so that a newer one is first."""
 END_S: Final = 15.0
-"""Maximum time, in seconds, to wait until a member has ended. A node needs up to ten seconds to end if its disk hangs.
-"""
+"""Maximum wait for the end of a member. A node needs up to ten seconds if its disk hangs."""
 LOG_LINES_SHOWN: Final = 12
 _NOT_FOR_MEMBERS: Final = ("RAFTKV_", "ETCD_", "ETCDCTL_", "NOTIFY_SOCKET", "WATCHDOG_", "LISTEN_", "PYTHONOPTIMIZE")
-"""Prefixes of environment variables that a member does not inherit. The excluded variables configure other nodes,
-clients or the application, or turn off the assertions that a node needs.
-"""
+"""Prefixes of variables that a member does not inherit: they configure other programs, or turn off assertions."""
 
 
 class _Closed(Exception):
@@ -94,9 +85,7 @@ class Supervisor:
         self._is_closed = False
         self._is_forgotten = False
         self._opening = threading.Lock()
-        """The method `open` holds this lock while it runs. If `close` is called in another thread, it interrupts
-        `open`, and then waits for this lock. The lock is also held during a fork.
-        """
+        """Held during `open` and during a fork. `close` in another thread interrupts `open`, and waits for it."""
         self._reset()
         _supervisors.add(self)
 
@@ -124,9 +113,7 @@ class Supervisor:
             self._thread.start()
 
     def close(self) -> None:
-        """Disconnect. If the member stops because this was its last worker, wait until it has ended. A second call has
-        no effect.
-        """
+        """Disconnect, and wait for the member's end if this was its last worker. Can be called several times."""
         if self._is_closed:
             return
         self._is_closed = True
@@ -235,9 +222,7 @@ class Supervisor:
                 open_socket.close()
 
     def _replace_older(self, connection: socket.socket) -> None:
-        """If the member has an older version of raftkv than this worker, replace the member as soon as the cluster can
-        continue without it.
-        """
+        """Replace a member with an older raftkv than this worker's, as soon as the cluster can do without it."""
         version, name = self._told["version"], self._told["name"]
         if not is_newer(__version__, version):
             return
@@ -302,11 +287,7 @@ class Supervisor:
         return self._started is not None and not self._started.alive
 
     def _connect(self) -> socket.socket | None:
-        """Connect to the member; return None if no member is running.
-
-        Raises:
-            MemberStartError: the sockets need a shorter path, which cannot be created.
-        """
+        """Connect to the member; None if none is running."""
         try:
             self._home.shorten_paths()
         except OSError as error:
@@ -320,11 +301,7 @@ class Supervisor:
         return connection
 
     def _becomes_ready(self, connection: socket.socket, end: float) -> bool:
-        """Wait until the member is ready. Returns False if the member ends before it is ready.
-
-        Raises:
-            MemberStartError: the member has failed, or is not ready in time.
-        """
+        """Wait until the member is ready; False if it ends before."""
         received = b""
         while news := self._receive(connection, end):
             received += news
@@ -368,11 +345,7 @@ class Supervisor:
         return MemberStartError(f"the member in {self._home.directory} is not ready in time: {text}")
 
     def _wait(self, seconds: float, connection: socket.socket | None = None) -> bool:
-        """Wait for data on the connection. Returns False if no data has arrived after `seconds`.
-
-        Raises:
-            _Closed: this worker does not need the member any more.
-        """
+        """Wait for data; False if none arrives in `seconds`. Raises `_Closed` if this worker is closed."""
         poll = select.poll()
         poll.register(self._woken, select.POLLIN)
         if connection is not None:
@@ -396,9 +369,7 @@ class Supervisor:
                 raise MemberStartError(f"the member in {self._home.directory} cannot be started: {error}") from None
 
     def _spawn(self, *lock: int) -> ProcessRef:
-        """Start a member, which inherits the lock `start.lock` from this process. Call this method without `lock` to
-        replace a running member. The new member stops the running member as soon as the new member can take over.
-        """
+        """Start a member, which inherits `start.lock`. Without `lock`, it stops the running one when it can take over."""
         from raftkv.lab.cluster.process import spawn
 
         path = self._home.log
@@ -448,9 +419,7 @@ _children: list[ProcessRef] = []
 
 _supervisors: weakref.WeakSet[Supervisor] = weakref.WeakSet()
 _starting = threading.Lock()
-"""Lock that is held while this process has the file `start.lock` open, so that no fork happens in this time. A forked
-child process would inherit an open `start.lock`, and keep it locked.
-"""
+"""Prevents a fork while this process has `start.lock` open. The child would inherit it, and keep it locked."""
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)

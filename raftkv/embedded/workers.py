@@ -23,9 +23,7 @@ from raftkv.embedded.directory import Settings
 from raftkv.net.listeners.ports import bound_sockets
 
 FIRST_WORKER_S: Final = 30.0
-"""Time, in seconds, for which a new member waits until the first worker connects. If no worker connects, the member
-stops, because the worker that started it might have been killed.
-"""
+"""A new member stops if no worker connects within this time: the one that started it might have been killed."""
 
 
 class Attendance:
@@ -119,9 +117,7 @@ class Attendance:
 
 
 class _Worker(asyncio.Protocol):
-    """The member's connection to one worker process of the application. The only message that a worker sends to the
-    member is `replace`.
-    """
+    """The connection to one worker, whose only message is `replace`."""
 
     def __init__(self, attendance: Attendance) -> None:
         self._attendance = attendance
@@ -135,9 +131,7 @@ class _Worker(asyncio.Protocol):
             self._attendance.replacing.set()
 
     def eof_received(self) -> bool:
-        """The worker has closed its side of the connection, because it no longer uses the member. If the last worker
-        has left and the member stops, the connection stays open until the member's process has ended.
-        """
+        """The worker leaves. If it was the last and the member stops, the connection stays open until the end."""
         self._attendance.left(self)
         if not self._attendance.ends_now:
             self.transport.write(b'{"state": "stays"}\n')

@@ -63,9 +63,7 @@ def cluster(
 
 
 class Cluster:
-    """Nodes n1, n2, … on this machine. Create it with `cluster`. The methods of this class block, so asyncio programs
-    should call them in a thread.
-    """
+    """Nodes n1, n2, … on this host. Create it with `cluster`. Its methods block, so with asyncio use a thread."""
 
     def __init__(self, local: LocalCluster) -> None:
         self._local = local
@@ -79,9 +77,7 @@ class Cluster:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The nodes' addresses for clients, in the same order as the nodes' names in `names`. Pass these addresses to
-        `raftkv.connect`, or to a client for etcd.
-        """
+        """Client addresses, in the order of `names`."""
         return tuple(self._local.endpoints.values())
 
     @property
@@ -101,9 +97,7 @@ class Cluster:
         return self._local.endpoint(name)
 
     def connect(self, *names: str, timeout: float = CONNECT_S) -> Client:
-        """Return a client of the named nodes, or of all nodes if no names are given. Close the client, or use it in a
-        `with` block.
-        """
+        """Return a client of the named nodes, by default of all. The caller closes it."""
         return Client(self._addresses(names), timeout=timeout)
 
     def connect_async(self, *names: str, timeout: float = CONNECT_S) -> AsyncClient:
@@ -119,9 +113,7 @@ class Cluster:
         self._local.stop(*self._named("stop", names))
 
     def start(self, *names: str) -> None:
-        """Start the given nodes, or all stopped nodes, with their existing data. Returns when the started nodes are
-        ready.
-        """
+        """Start the named nodes, by default all stopped ones, with their data. Returns when they are ready."""
         self._local.start(names or None)
 
     def pause(self, *names: str) -> None:
@@ -154,9 +146,7 @@ class Cluster:
         return f"<raftkv cluster of {', '.join(f'{name}: {self._local.process_state(name)}' for name in self.names)}>"
 
     def _named(self, what: str, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Return `names` unchanged, or raise ConfigError if `names` is empty. Without names, `start` starts all nodes,
-        but the methods that stop or pause nodes need names.
-        """
+        """Return `names`, or raise ConfigError if there are none: only `start` defaults to all nodes."""
         if not names:
             raise ConfigError(f"{what} needs the names of nodes: {', '.join(self.names)}")
         return names

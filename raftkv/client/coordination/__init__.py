@@ -12,7 +12,7 @@ next check. While a process is paused, it cannot notice that its lease is lost. 
 protects must check its fencing token, as in `kv.txn().when(lock.fence)`.
 
 Locks and elections use the same queue of keys as etcd's Go client (`raftkv.pb.key_queue_requests`). Cleanup, such as
-releasing a lock, runs in tasks that belong to the client (`home.to_its_end`), because the caller's own task might have
+releasing a lock, runs in tasks that belong to the client (`loop_tasks.to_its_end`), because the caller's own task might have
 been cancelled.
 
 Not implemented: one call that renews several leases. A client with a thousand leases of 10 s therefore sends 300

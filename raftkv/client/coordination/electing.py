@@ -1,6 +1,4 @@
-"""Elections for asyncio and for threads. The candidates form a queue of keys. The first candidate in this queue is the
-leader, and its key contains the leader's value.
-"""
+"""Elections for asyncio and for threads. The first candidate in a queue of keys leads, and its key has its value."""
 
 from __future__ import annotations
 
@@ -76,9 +74,7 @@ class AsyncElection(AsyncQueueMember):
         return self.is_leader and self.is_in_hands_of(caller)
 
     async def campaign_for(self, caller: Caller, value: Value, timeout: float | None) -> None:
-        """Take part in the election on behalf of the thread or task `caller`. The thread or task must not be the leader
-        yet. See `campaign`.
-        """
+        """`campaign` on behalf of the thread or task `caller`, which must not lead yet."""
         data = to_bytes(value, "value")
         await self._stand(data, checked_wait(timeout), f"not elected in {self.name!r}", caller=caller)
 
@@ -121,9 +117,7 @@ class AsyncElection(AsyncQueueMember):
 
 
 class AsyncObservation(AsyncFeed[KeyValue]):
-    """An iterator over the successive leaders of an election. Each leader is returned as its key and value. Create it
-    with `AsyncElection.observe`.
-    """
+    """Iterates over the keys and values of successive leaders. Create it with `AsyncElection.observe`."""
 
     def __init__(self, home: EngineProvider, contention: KeyQueue) -> None:
         self._home = home
@@ -169,11 +163,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
         return item
 
     async def _look(self) -> None:
-        """Wait for changes.
-
-        Raises:
-            Cancelled: this object or the client is closed.
-        """
+        """Wait for changes."""
         if self._closed:
             raise _closed_error()
         watch = self._watch
@@ -276,9 +266,7 @@ class Election(QueueMember[AsyncElection]):
 
 
 class Observation(Feed[KeyValue]):
-    """An iterator over the successive leaders of an election. Each leader is returned as its key and value. Create it
-    with `Election.observe`.
-    """
+    """Iterates over the keys and values of successive leaders. Create it with `Election.observe`."""
 
     client: object = None
     """Reference to the client, which keeps the client open while this object exists."""

@@ -1,6 +1,4 @@
-"""A queue of keys in the store. A member enters the queue, waits for the first place, and leaves the queue.
-`raftkv.pb.key_queue_requests` describes the keys.
-"""
+"""A queue of keys in the store, in which members wait for the first place. See `raftkv.pb.key_queue_requests`."""
 
 from __future__ import annotations
 
@@ -27,9 +25,7 @@ from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 
 WATCH_START_S: Final = 1e6
-"""Time limit for a server to accept a watch of a queue. The value is so large that this time limit never expires in
-practice. If the client loses its lease, it stops waiting for the watch earlier.
-"""
+"""Time for a server to accept a watch of a queue: practically no limit, since the loss of the lease ends the wait."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +73,7 @@ class KeyQueue:
         return requests.is_member(self.prefix, item)
 
     async def enter(self, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
-        """Enter the queue with a key that is attached to `lease`, unless this lease has a key in the queue already.
-        Returns the lease's key in the queue, and the value of this key.
-        """
+        """Enter the queue with a key on `lease`, unless it has one already. Returns this key and its value."""
         lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, value)
         key = request.compare[0].key
@@ -97,9 +91,7 @@ class KeyQueue:
     async def entered(
         self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
     ) -> QueueEntry | None:
-        """Return the queue entry that an earlier call of `enter` has created, even if `enter` has received no response.
-        Return None if the queue has no entry for this lease.
-        """
+        """Return the entry that an earlier `enter` has created, even if it got no response; None if there is none."""
         if not entering.cancelled():  # If the event loop has ended, the call was cancelled.
             with contextlib.suppress(RequestError):
                 return (await entering)[0]
@@ -127,9 +119,7 @@ class KeyQueue:
         return before is None
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
-        """Wait until one revision shows this member's key as the first of the queue. Returns the latest entry of this
-        member, or None if its key was deleted.
-        """
+        """Wait until one revision shows this member's key first. Returns its latest entry; None if it was deleted."""
         while True:
             revision, first = await self.owner(timeout=math.inf)
             if first is not None and place.is_same(first):
@@ -149,9 +139,7 @@ class KeyQueue:
         return (await self.owner())[1] is not None
 
     async def deleted(self, place: QueueEntry) -> None:
-        """Wait until the member's key is deleted or detached from its lease. If the key is already deleted or detached,
-        return at once.
-        """
+        """Wait until the member's key is deleted or detached from its lease, unless it is already."""
         seen: QueueEntry | None = place
         while seen is not None and not await self._has_left(seen):
             seen = await self._look(seen)
@@ -186,9 +174,7 @@ class KeyQueue:
         return replace(place, seen_at=found.revision) if is_there else None
 
     async def _has_left(self, place: QueueEntry) -> bool:
-        """Wait until a member has left the queue, and return True. Returns False if the servers have already compacted
-        the events that show whether the member has left the queue.
-        """
+        """Wait until a member has left the queue. Returns False if the events that would show it are compacted."""
         try:
             async with self.watch(place.key, revision=place.seen_at + 1) as events:
                 async for batch in events:

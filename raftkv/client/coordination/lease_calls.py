@@ -1,8 +1,7 @@
 """Creates the requests for leases, as `calls.py` does for keys.
 
-In etcd's API, the RPC that renews leases is a stream in both directions. The client opens a new stream for each
-renewal, and sends only one request on this stream. A renewal is therefore an ordinary call, which the client can repeat
-at another server after a failure.
+In etcd's API, renewals use a stream in both directions. The client opens one for each renewal, which makes it an
+ordinary call that can be repeated at another server.
 """
 
 from __future__ import annotations

@@ -24,9 +24,7 @@ RENEWALS_PER_TTL: Final = 3
 
 
 class Validity(Protocol):
-    """Interface that shows whether a lease, a lock or an election is still valid. `LeaseValidity` implements `Validity`
-    for leases, and `Ownership` implements `Validity` for locks and elections. Thread-safe.
-    """
+    """Whether a lease (`LeaseValidity`), or a lock or an election (`Ownership`), is still valid. Thread-safe."""
 
     @property
     def is_over(self) -> bool: ...
@@ -36,9 +34,7 @@ class Validity(Protocol):
 
 
 class LossEvent:
-    """An event that is set when a lease is lost, or when a lock or an election that depends on this lease is lost.
-    Subclasses add `wait`.
-    """
+    """An event that is set when a lease, a lock or an election is lost. Subclasses add `wait`."""
 
     def __init__(self, validity: Callable[[], Validity]) -> None:
         self._validity = validity
@@ -100,10 +96,7 @@ class LeaseValidity:
             return 0.0 if self._check() else self._expires_at - self._clock()
 
     def expires_in(self) -> float:
-        """Return the seconds until the lease expires if it is not renewed again; 0 or less if it has expired. After the
-        owner has stopped using the lease, `expires_in` still returns the time until the lease expires, because the
-        servers keep the lease until then.
-        """
+        """Seconds until the servers expire the lease without a renewal, even after `end`; 0 or less if they have."""
         return self._expires_at - self._clock()
 
     def renew_in(self) -> float:
@@ -112,18 +105,14 @@ class LeaseValidity:
         return max(0.0, min(due_at, self._expires_at) - self._clock())
 
     def renewed(self, ttl: int, *, sent_at: float) -> None:
-        """Record that a server has renewed the lease for `ttl` seconds, in response to a request that was sent at
-        `sent_at`.
-        """
+        """Record a renewal for `ttl` seconds, whose request was sent at `sent_at`."""
         with self._lock:
             if not self._check():
                 self._sent_at = sent_at
                 self._expires_at = max(self._expires_at, sent_at + ttl)
 
     def end(self, why: str, *, is_lost: bool) -> None:
-        """End the lease if it has not ended, and call the listeners. A listener that is added after the end of the
-        lease is called immediately.
-        """
+        """End the lease, unless it has ended, and call the listeners. Later listeners are called at once."""
         with self._lock:
             if not self._check():
                 self._end, self._is_lost = why, is_lost
@@ -132,9 +121,7 @@ class LeaseValidity:
             listener()
 
     def abandon(self, why: str) -> None:
-        """In a child process after a fork, stop using the lease, because it belongs to the parent process. The lock is
-        replaced and the listeners are removed, because the threads that used them do not exist in the child process.
-        """
+        """In a forked child, leave the lease to the parent. Lock and listeners belonged to threads that are gone."""
         self._lock = threading.Lock()
         self._listeners.clear()
         if self._end is None:

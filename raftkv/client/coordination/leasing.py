@@ -1,7 +1,6 @@
 """Leases for asyncio. A task renews a lease until it is revoked or lost.
 
-The client, not the server, chooses the ID of a lease. If the response to a grant is lost, the request can therefore be
-repeated without granting two leases.
+The client chooses the ID of a lease, so that it can repeat a grant whose response is lost without getting two.
 """
 
 from __future__ import annotations
@@ -37,23 +36,16 @@ from raftkv.errors import (
 T = TypeVar("T")
 
 RELEASE_S: Final = 5.0
-"""Time limit for releasing a lock, an election or a lease at the end of a `with` block. If no server answers within
-`RELEASE_S`, the lock remains taken until its lease expires. The cluster then deletes the key of the lock, and another
-client can take the lock.
-"""
+"""Time limit for a release at the end of a `with` block. If no server answers, a lock stays until its lease expires."""
 _ID_BITS: Final = 63
 _NOT_GRANTED: Final = "the lease was not granted yet: enter it, or await it"
 
 
 class AsyncLost(LossEvent):
-    """An event that is set when a lease is lost, or when a lock or an election that depends on this lease is lost. This
-    event works like an `asyncio.Event`, but the client sets it automatically.
-    """
+    """Like an `asyncio.Event`, which the client sets when a lease, a lock or an election is lost."""
 
     async def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the lease, or the lock or election that depends on it, has ended. Returns False if the lease, lock
-        or election is still valid after `timeout` seconds.
-        """
+        """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
         validity = self._validity()
         gone = asyncio.Event()
         validity.listen(gone.set)
@@ -139,9 +131,7 @@ class AsyncLease:
         return self.validity.granted_ttl
 
     def turn_for(self, prefix: bytes) -> LocalTurn:
-        """Return the `LocalTurn` that is shared by all locks with this lease and this prefix. Locks with the same lease
-        and prefix must wait for each other, because they share one key in the store.
-        """
+        """Return the turn of all locks with this lease and prefix. They share one key, so they wait for each other."""
         turn = self._turns.get(prefix)
         if turn is None:
             turn = self._turns[prefix] = LocalTurn()
@@ -188,9 +178,7 @@ class AsyncLease:
         self._home.add(self)
 
     async def _undo(self, granting: asyncio.Future[int], lease_id: int) -> None:
-        """Revoke a new lease that is not needed any more, because its caller was cancelled before a server had granted
-        the lease.
-        """
+        """Revoke a lease whose caller was cancelled while it was being granted."""
         with contextlib.suppress(RequestError):
             await granting
             await repeated(self._home, lambda: lease_calls.revoke(lease_id), self._timeout)
@@ -201,12 +189,11 @@ class AsyncLease:
         return await self._home.usable().perform(lease_calls.keys(self.id), seconds)
 
     async def revoke(self, *, timeout: float | None = None) -> None:
-        """End the lease, and delete its keys. This method can be called several times. After a fork, this method does
-        nothing in the child process, because the lease belongs to the parent process.
+        """End the lease, and delete its keys. Can be called several times, and does nothing in a forked child.
 
         Raises:
-            RequestError: no server has answered in time. The lease is no longer renewed. The client continues to revoke
-                the lease in the background until the lease expires.
+            RequestError: no server has answered in time. The lease is no longer renewed, and the client keeps trying to
+                revoke it in the background until it expires.
         """
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
         if self._given is None or self._is_elsewhere:
@@ -215,9 +202,7 @@ class AsyncLease:
         await to_its_end(self._home, lambda: self._revoke(seconds))
 
     async def release(self) -> None:
-        """Revoke the lease when its `with` block ends. No error is raised if no server answers within `RELEASE_S`
-        seconds.
-        """
+        """Revoke the lease at the end of its `with` block, without an error if no server answers in `RELEASE_S`."""
         with contextlib.suppress(Unavailable, DeadlineExceeded, Cancelled):
             await self.revoke(timeout=RELEASE_S)
 
@@ -229,9 +214,7 @@ class AsyncLease:
             self._keeper.cancel()
 
     def let_expire(self) -> None:
-        """Stop renewing the lease, so that it expires after its TTL. This method can be called on any thread, also
-        during garbage collection.
-        """
+        """Stop renewing, so that the lease expires. Can be called on any thread, also during garbage collection."""
         self._renews = False
 
     def revoke_soon(self, why: str) -> None:
@@ -286,18 +269,14 @@ class AsyncLease:
     # The client's loop ------------------------------------------------------------------------------------------------
 
     def use(self, engine: Engine) -> None:
-        """Renew the lease on this event loop. If an earlier event loop ended before the lease could be revoked,
-        revoke the lease now.
-        """
+        """Renew the lease on this event loop, or revoke it if an earlier one ended before it could."""
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
         else:
             self._keeper = engine.spawn(self._keep(engine))
 
     def end_with_client(self) -> Operation[None] | None:
-        """End the renewals, because the client is closed. Returns a request that revokes the lease. Returns None if the
-        client should let the lease expire.
-        """
+        """End the renewals of the closed client. Returns a request that revokes the lease; None to let it expire."""
         self._is_client_closed = True
         self.validity.end("the client is closed", is_lost=False)
         return lease_calls.revoke(self.id) if self._goes_with_client or self._is_to_be_revoked else None
@@ -340,9 +319,7 @@ class AsyncLease:
             validity.end("it expired or was revoked, the server says", is_lost=True)
 
     async def _revoke(self, timeout: float) -> None:
-        """Revoke the lease. If no server answers, the client continues to revoke the lease in the background until the
-        lease has expired.
-        """
+        """Revoke the lease. If no server answers, keep trying in the background until it has expired."""
         try:
             await repeated(self._home, lambda: lease_calls.revoke(self.id), timeout)
         except NotFound:
@@ -361,9 +338,7 @@ class AsyncLease:
 
 
 def with_reported_errors(callback: Callable[[T], object] | None) -> Callable[[T], None] | None:
-    """Return a function that calls the callback, and reports its exceptions to the event loop. Otherwise, an exception
-    would keep the client from reporting the loss to other callers that wait for it.
-    """
+    """Wrap a callback so that its exceptions go to the event loop, and other callers still learn of the loss."""
     if callback is None:
         return None
 
@@ -398,22 +373,14 @@ async def grant(home: EngineProvider, lease_id: int, ttl: int, timeout: float) -
 
 
 def checked_ttl(ttl: int) -> int:
-    """Check a TTL.
-
-    Raises:
-        ConfigError: the TTL is not a whole number of seconds greater than 0.
-    """
+    """Return `ttl`, or raise ConfigError unless it is a whole number of seconds greater than 0."""
     if not isinstance(ttl, int) or isinstance(ttl, bool) or not 0 < ttl < 2**63:
         raise ConfigError(f"ttl is {ttl!r}; it must be a whole number of seconds greater than 0")
     return ttl
 
 
 def checked_wait(timeout: float | None) -> float | None:
-    """Check the time limit of a wait; None means no limit.
-
-    Raises:
-        ConfigError: the time is not a positive number of seconds.
-    """
+    """Return the time limit of a wait, or raise ConfigError unless it is positive, or None for no limit."""
     if timeout is not None and not is_between(0, timeout, 1e9):
         raise ConfigError(
             f"timeout is {timeout!r}; it must be a number of seconds greater than 0, or None for no limit"

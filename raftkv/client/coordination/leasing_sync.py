@@ -19,14 +19,10 @@ _GRAIN_S: Final = 0.001
 
 
 class LeaseLostEvent(LossEvent):
-    """An event that is set when a lease is lost, or when a lock or an election that depends on this lease is lost. A
-    program can wait for this event as for a `threading.Event`, but only the client sets the event.
-    """
+    """Like a `threading.Event`, which only the client sets: when a lease, a lock or an election is lost."""
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the lease, or the lock or election that depends on it, has ended. Returns False if the lease, lock
-        or election is still valid after `timeout` seconds.
-        """
+        """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
         validity = self._validity()
         gone = threading.Event()
         validity.listen(gone.set)
@@ -79,9 +75,7 @@ class Lease:
 
     @property
     def inner(self) -> AsyncLease:
-        """The `AsyncLease` that this object uses. If this object is passed to a lock as its lease, the lock uses the
-        same `AsyncLease`.
-        """
+        """The `AsyncLease` behind this object, for locks that use this lease."""
         return self._inner
 
     @described_by(AsyncLease.remaining)
@@ -115,9 +109,7 @@ class Lease:
 
 
 def in_a_thread(callback: Callable[[Any], object] | None, subject: object) -> Callable[[object], object] | None:
-    """Return a function that calls the callback with `subject` on a new thread. The client's own thread must not run
-    the callback, because the callback might wait for a request of the client.
-    """
+    """Wrap a callback so that it gets `subject` on a new thread. It might wait for the client's own thread."""
     if callback is None:
         return None
 

@@ -1,9 +1,7 @@
-"""Lets only one thread or task of this process at a time use a lock or an election that they share. Locks with the same
-name on the same lease count as one lock.
+"""Lets the threads or tasks of this process use a shared lock or election one at a time, in order of arrival.
 
-In the store, a lock is a key that belongs to a lease, not to a thread. Threads that use the same lock name and the same
-lease therefore share one key. Threads of one process that share a key wait for each other first, in order of arrival.
-Of all threads that share a key, only one at a time requests the lock from the store.
+In the store, a lock is a key that belongs to a lease, not to a thread. Locks with the same name and lease share this
+key, so their callers wait for each other first, and only one at a time requests the lock from the store.
 """
 
 from __future__ import annotations
@@ -17,9 +15,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 LOOK_S: Final = 0.5
-"""Interval at which waiting callers check whether the thread that holds the lock has ended, because threads end without
-a notification.
-"""
+"""Interval at which waiting callers check whether the holder's thread has ended, which nothing reports."""
 
 CONTENDED_S: Final = 1.0
 """Time after a conflict during which transactions that use the same key run one after the other."""
@@ -44,16 +40,13 @@ class TurnTaker(Protocol):
 
 
 class LocalTurn:
-    """Lets one thread or task at a time use a shared object, such as a lock. Call the methods of a `LocalTurn` only on
-    the client's event loop.
+    """Lets one thread or task at a time use a shared object, such as a lock. Use it only on the client's event loop.
 
     Attributes:
-        number: number of the current or last turn, starting with 1.
-        left_behind: the call of `KeyQueue.enter` in an earlier turn, if the key of that turn was not deleted yet. A key
-            that was not deleted remains in the store while its lease is renewed, and could be mistaken for the key of
-            the next turn.
-        member: function that returns the lock or election of the last turn, or None if this object does not exist any
-            more.
+        number: number of the current or last turn, from 1.
+        left_behind: the call of `KeyQueue.enter` in an earlier turn whose key was not deleted yet. That key stays while
+            its lease is renewed, and could be mistaken for the key of the next turn.
+        member: returns the lock or election of the last turn; None if it does not exist any more.
     """
 
     def __init__(self) -> None:
@@ -68,26 +61,18 @@ class LocalTurn:
 
     @property
     def holder(self) -> Caller | None:
-        """The thread or task that is using the shared object. The value is None if nothing uses the shared object, or
-        if its user does not exist any more.
-        """
+        """The thread or task whose turn it is; None if there is none, or it does not exist any more."""
         return None if self._holder is None else self._holder()
 
     @property
     def is_free(self) -> bool:
-        """Whether no thread or task of this process is using the shared lock or election. If a thread or task ends
-        without releasing the lock or election, the lock or election counts as used until it is lost.
-        """
+        """Whether it is nobody's turn. A holder that ends without a release keeps its turn until its lock is lost."""
         return self._holder is None or (self._is_over() and not _is_alive(self.holder))
 
     async def take(self, caller: Caller, is_over: Callable[[], bool]) -> int:
-        """Wait until no other thread or task uses the shared object. Then begin a turn, during which only `caller` may
-        use the object. Returns the number of the turn, which must be passed to `give_back`. If `caller` is already
-        using the object, the method begins a new turn without waiting.
+        """Wait for the turn, unless `caller` has it, and begin a new one. Returns its number for `give_back`.
 
-        Args:
-            caller: the thread or task.
-            is_over: function that returns whether the lock or election of this turn is lost.
+        `is_over` returns whether the lock or election of this turn is lost.
         """
         if self.holder is not caller and not (self.is_free and not self._waiting):
             await self._wait(caller)
@@ -96,9 +81,7 @@ class LocalTurn:
         return self.number
 
     def give_back(self, number: int) -> None:
-        """End the turn of the thread or task that is using the shared object, so that the next thread or task can use
-        the object. Does nothing if `number` belongs to an earlier turn.
-        """
+        """End turn `number`, and pass it to the next caller. Does nothing for an earlier turn."""
         if number == self.number and self._holder is not None:
             self._pass_on()
 
@@ -137,9 +120,7 @@ def _is_alive(caller: Caller | None) -> bool:
 
 
 class Contention:
-    """The keys on which transactions of this client have recently conflicted. To avoid further conflicts, transactions
-    that use any of these keys run one at a time (`turn`).
-    """
+    """Keys on which this client's transactions have recently conflicted. Those that use them take turns."""
 
     def __init__(self) -> None:
         self.turn = LocalTurn()

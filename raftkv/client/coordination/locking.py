@@ -38,9 +38,7 @@ class AsyncLock(AsyncQueueMember):
         on_lost: Callable[[AsyncLock], object] | None = None,
         queue: KeyQueue | None = None,
     ) -> None:
-        """The arguments are those of `AsyncQueueMember`, and `wait`, which is the number of seconds to wait for the
-        lock (None: no limit).
-        """
+        """Arguments are those of `AsyncQueueMember`, and `wait`: seconds to wait for the lock; None: no limit."""
         super().__init__(home, name, ttl, timeout=timeout, lease=lease, on_lost=on_lost, queue=queue)
         self._wait = _checked(wait)
 
@@ -95,9 +93,7 @@ class AsyncLock(AsyncQueueMember):
 
 
 def _checked(wait: float | None) -> float | None:
-    """Check how long a caller wants to wait for a lock. `checked_wait` rejects 0, but this function allows 0, which
-    means not to wait at all.
-    """
+    """Like `checked_wait`, but allow 0, which means not to wait at all."""
     return wait if wait == 0 else checked_wait(wait)
 
 

@@ -1,9 +1,7 @@
-"""The interface through which leases, locks and elections send requests and run tasks on the client's event loop. When
-the client changes to another event loop, the tasks restart on that event loop. If a caller is cancelled, cleanup such
-as the release of a lock continues.
+"""How leases, locks and elections send requests and run tasks on the client's event loop.
 
-Two classes implement the interface `EngineProvider`. The asyncio client uses `AsyncHome`, and the blocking client uses
-`threads.runner.Runner`.
+The tasks restart when the client changes to another event loop, and cleanup continues if its caller is cancelled. The
+`EngineProvider` is `AsyncHome` for the asyncio client, and `threads.runner.Runner` for the blocking one.
 """
 
 from __future__ import annotations
@@ -25,23 +23,19 @@ T = TypeVar("T")
 
 ATTEMPT_MIN_S: Final = 1.0
 ATTEMPT_MAX_S: Final = 5.0
-"""Minimum and maximum time limit, in seconds, for one attempt of a repeatable call. Each attempt may take half of the
-time that remains until the deadline of the call, but at least `ATTEMPT_MIN_S` and at most `ATTEMPT_MAX_S`. If an
-attempt gets no response in time, the client sends the call again, if possible to another endpoint.
+"""Bounds for one attempt of a repeatable call, which otherwise gets half of the remaining time. The next attempt goes
+to another endpoint if possible.
 """
 PAUSE_S: Final = 0.05
 """Pause before a failed call is sent again."""
 CLEANUP_S: Final = 0.5
-"""Maximum time for which a cancelled caller still waits for cleanup, such as the release of its lock. After this time,
-the caller continues, and the cleanup goes on in the background.
-"""
+"""Maximum time for which a cancelled caller waits for cleanup, such as a release. It then goes on in the background."""
 
 
 class LoopTask(Protocol):
-    """A task on a client's event loop. After a fork, the task restarts on the new event loop of the parent process.
+    """A task on a client's event loop, which restarts in the parent after a fork.
 
-    After a fork, the child process calls the method `leave_to_parent`. If `leave_to_parent` returns True, the task runs
-    in both processes after the fork.
+    The child calls `leave_to_parent`, and runs the task too if that returns True.
     """
 
     def use(self, engine: Engine) -> None: ...
@@ -50,9 +44,7 @@ class LoopTask(Protocol):
 
 
 class EngineProvider(Protocol):
-    """Provides the `Engine` that currently sends the client's requests. The client creates a new `Engine` after a fork,
-    or when another event loop uses the client.
-    """
+    """Provides the client's current `Engine`, which is replaced after a fork or on another event loop."""
 
     def usable(self) -> Engine: ...
     def add(self, user: LoopTask) -> None: ...
@@ -67,9 +59,7 @@ class AsyncHome:
         self._users: set[LoopTask] = set()
 
     def add(self, user: LoopTask) -> None:
-        """Run a task on the client's event loop. If the client is later used on another event loop, the task restarts
-        on that event loop.
-        """
+        """Run a task on the client's event loop, and again on each later one."""
         self._users.add(user)
         user.use(self.usable())
 
@@ -83,9 +73,7 @@ class AsyncHome:
             user.use(engine)
 
     def close(self) -> list[Operation[None]]:
-        """End all tasks. Returns requests, for example to revoke leases, that the client must send before it closes its
-        connections (see `Engine.close`).
-        """
+        """End all tasks. Returns their last requests for `Engine.close`, for example to revoke leases."""
         return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
 
 
@@ -157,9 +145,8 @@ async def to_its_end(
 async def outwait(task: asyncio.Future[Any], patience_s: float = math.inf) -> None:
     """Wait for a task without cancelling it, at most `patience_s` seconds.
 
-    A cancelled caller still waits for the task, for up to `CLEANUP_S` seconds. Further cancellations do not end the
-    wait for the task, because anyio repeats a cancellation at every `await` in a cancelled scope. During the wait, the
-    client can release the locks of the cancelled caller before the program exits.
+    A cancelled caller still waits up to `CLEANUP_S`, so that its locks are released before the program exits. Further
+    cancellations do not end the wait, because anyio repeats them at every `await` in a cancelled scope.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + patience_s

@@ -1,6 +1,4 @@
-"""The ownership of a lock or an election. A member of the queue is the owner while it has the first place, its lease is
-valid and its key exists.
-"""
+"""The ownership of a lock or an election: the first place in its queue, with a valid lease and an existing key."""
 
 from __future__ import annotations
 
@@ -16,9 +14,8 @@ from raftkv.client.transport.engine import Engine
 from raftkv.errors import LeaseLost, RequestError
 
 WATCH_AFTER_S: Final = 0.25
-"""After a client has taken a lock, it waits this number of seconds before it begins to watch the key of the lock. Most
-locks are released earlier, and need no watch. The response to the release of a lock shows whether the key of the lock
-still existed.
+"""Seconds after which the owner begins to watch its key. Most locks are released earlier, and the response to the
+release shows whether the key still existed.
 """
 
 
@@ -75,9 +72,7 @@ class Ownership:
         self._home.add(self)
 
     def end(self, why: str) -> None:
-        """End the ownership of the lock or election. The lease itself does not end. Call this method on the client's
-        event loop.
-        """
+        """End the ownership, but not the lease. Call this on the client's event loop."""
         self._stop()
         if self._end is None:
             self._end = why
@@ -110,9 +105,7 @@ class Ownership:
     # The client's loop ------------------------------------------------------------------------------------------------
 
     def use(self, engine: Engine) -> None:
-        """Start a task that watches the key of the lock or election, to detect when the key is deleted. The task runs
-        on the event loop of `engine`.
-        """
+        """Start a task on `engine` that watches for the deletion of the key."""
         self._watching = engine.spawn(self._watch())
 
     def end_with_client(self) -> Operation[None] | None:

@@ -114,9 +114,7 @@ class AsyncQueueMember:
 
     @property
     def fencing_token(self) -> int:
-        """The create revision of this member's key. Every later owner of the lock or election has a greater fencing
-        token. The token is also available after the ownership is lost.
-        """
+        """The create revision of this member's key. Every later owner has a greater one. It remains after a loss."""
         return self.hold.place.revision
 
     @property
@@ -138,19 +136,11 @@ class AsyncQueueMember:
         self.hold.require()
 
     def is_in_hands_of(self, caller: Caller) -> bool:
-        """Return whether this caller owns the lock or election. If the lock or election was lost, the method still
-        returns True until the caller releases the lock or election.
-        """
+        """Whether `caller` is the owner, or has lost the ownership and not released it yet."""
         return self._is_ours and self._turn.holder is caller and self._turn.number == self._turn_number
 
     async def settled(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
-        """After a thread was interrupted while it waited for a lock or election, wait until the thread has left the
-        queue.
-
-        Args:
-            standing: task that waited in the queue for the interrupted thread.
-            caller: the interrupted thread.
-        """
+        """Wait until the interrupted thread `caller` has left the queue, in which the task `standing` waited for it."""
         if standing is not None:
             await asyncio.wait((standing,))
         if self.is_in_hands_of(caller):  # The interrupted thread had just received the lock or election.
@@ -164,16 +154,12 @@ class AsyncQueueMember:
     # Blocks -----------------------------------------------------------------------------------------------------------
 
     def enter_block(self, caller: Caller, *, has_turn: bool) -> None:
-        """Record that a caller has entered a `with` block. `has_turn` says whether the caller already owns the lock or
-        election in this block.
-        """
+        """Record that a caller has entered a `with` block. `has_turn`: it is the owner already."""
         self._blocks.append(Block(weakref.ref(caller), self._turn_number if has_turn else 0))
 
     def leave_block(self, caller: Caller) -> bool:
-        """End a `with` block. Returns whether the lock or election must be released at the end of this block. If
-        another thread or task has taken over the lock or election, this other owner keeps it.
-
-        A `with` block can begin in one thread or task, and end in another.
+        """End a `with` block, which might have begun in another thread or task. Returns whether to release, which it
+        must not if another caller has become the owner.
         """
         of_caller = [block for block in self._blocks if block.caller() is caller]
         of_turn = [block for block in self._blocks if block.turn == self._turn_number]
@@ -226,14 +212,11 @@ class AsyncQueueMember:
         """Enter the queue, and wait for the first place.
 
         Args:
-            value: value to store in this member's key in the queue.
-            wait: seconds to wait for the first place; None: no limit.
-            otherwise: error text if this member is not the first in the queue after `wait` seconds.
-            caller: the thread or task that wants to own the lock or election.
-            is_patient: whether to wait; if False, the method returns False at once when another member is first.
-
-        Raises:
-            RuntimeError: the caller already owns the lock or election, and would wait for itself forever.
+            value: value of this member's key.
+            wait: seconds; None: no limit.
+            otherwise: error text if they pass.
+            caller: the thread or task that wants to be the owner.
+            is_patient: if False, return False at once when another member is first.
         """
         other = self._turn.member()
         if other is not None and other is not self and other.is_in_hands_of(caller):
@@ -274,9 +257,7 @@ class AsyncQueueMember:
         return is_ours
 
     async def _come_first(self, value: bytes, *, is_patient: bool) -> bool:
-        """Wait for the first place in the queue. Returns False if another member is first in the queue and `is_patient`
-        is False.
-        """
+        """Wait for the first place. Unless `is_patient`, return False if another member has it."""
         # The previous lease has ended, so request a new one.
         if self._lends is None and self._lease.is_granted and self._lease.validity.is_over:
             self._lease = self._make_lease()
@@ -311,9 +292,7 @@ class AsyncQueueMember:
     # Leaving ----------------------------------------------------------------------------------------------------------
 
     async def _release(self, timeout: float) -> bool:
-        """Release the lock or election. If an earlier call of `release` could not delete the key, delete it now.
-        Returns False if the key did not exist any more.
-        """
+        """Release, or delete the key that an earlier release has left. Returns False if the key was gone."""
         if self._is_ours:
             return await self._vacate(timeout)
         if self._turn.left_behind is None:
@@ -321,15 +300,9 @@ class AsyncQueueMember:
         return await to_its_end(self._home, lambda: self._delete_left_behind(timeout)) is not False
 
     async def _vacate(self, timeout: float, *, patience_s: float = math.inf) -> bool:
-        """Leave the queue, and let the next thread or task of this process use the lock or election. Returns False if
-        this member's key did not exist any more.
+        """Leave the queue, and end this caller's turn. Returns False if the key was gone.
 
-        Args:
-            timeout: seconds for each call.
-            patience_s: maximum seconds for which the caller waits, before the method continues in the background.
-
-        Raises:
-            RequestError: no server has answered in time.
+        Each call gets `timeout` seconds. After `patience_s`, the work continues in the background.
         """
         number, lease, entering = self._turn_number, self._lease, self._entering
         owned = self._hold if self._is_ours else None
@@ -364,12 +337,8 @@ class AsyncQueueMember:
             raise
 
     async def _delete_left_behind(self, timeout: float) -> bool:
-        """Delete the key that the previous owner of this lock or election might have left in the store. The key is
-        attached to a lease that the caller has created, so without this deletion, the key would remain until the lease
-        ends. Returns False if the key did not exist any more.
-
-        Raises:
-            RequestError: no server has answered in time. The key of the previous owner still exists.
+        """Delete a key that the previous owner might have left on the caller's lease, where it would stay until the
+        lease ends. Returns False if it was gone.
         """
         entering = self._turn.left_behind
         if entering is None:

@@ -1,6 +1,4 @@
-"""The base class of locks and elections of the blocking client. Each of these objects uses the matching asynchronous
-object on the client's event loop.
-"""
+"""The base class of blocking locks and elections, which use their asyncio counterparts on the client's event loop."""
 
 from __future__ import annotations
 
@@ -49,9 +47,7 @@ class QueueMember(Generic[Inner]):
         self._inner.require()
 
     def _stand(self, standing: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine that waits in the queue. If the calling thread is interrupted, this method leaves the queue
-        before it raises the exception.
-        """
+        """Run a coroutine that waits in the queue. An interrupted thread leaves the queue before it raises."""
         tasks: list[asyncio.Task[Any] | None] = [None]
 
         async def stand() -> T:

@@ -15,16 +15,12 @@ from raftkv.client.sending import Sender
 from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
 
 log: Final = logging.getLogger("raftkv.jobs")
-"""The logger `raftkv.jobs` has no handler of its own. In programs that do not configure logging, Python therefore
-prints its warnings and errors.
-"""
+"""It has no handler, so Python prints its warnings and errors in programs that do not configure logging."""
 
 T = TypeVar("T")
 
 ATTEMPTS_MAX: Final = 5
-"""Number of attempts after which a job or a run is given up. Without a limit, a job that crashes its process would be
-repeated for ever.
-"""
+"""Attempts after which a job or a run is given up. One that crashes its process would be repeated forever."""
 BUSY_PAUSE_MIN_S: Final = 0.05
 BUSY_PAUSE_MAX_S: Final = 2.0
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)

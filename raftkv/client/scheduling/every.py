@@ -55,8 +55,7 @@ OnCrash = Literal["repeat", "skip"]
 LOOK_S: Final = 60.0
 """Maximum time between two checks of the system clock, because an administrator might change the clock."""
 RETRY_S: Final = 1.0
-"""Seconds to wait before a job is called again after its first failure. The pause doubles after every further failure.
-"""
+"""Pause after a job's first failure. It doubles after each further one."""
 BLOCKING_SHARE: Final = 1 / 3
 """A warning is logged if a job blocks the event loop for this fraction of its TTL."""
 PAUSE_MIN_S: Final = 0.05
@@ -181,10 +180,7 @@ class PeriodicJob:
         self._lease: Any = None
         self._pause_s = PAUSE_MIN_S
         self._unconfirmed: RunState | None = None
-        """The state of a scheduled run that this process has sent to a server, if the server has not confirmed that the
-        state is stored. The process calls the job only after this confirmation, so it has not called the job for an
-        unconfirmed run.
-        """
+        """The state of a run that was sent, but not confirmed as stored. The job was not called for it yet."""
         self._lock = threading.Lock()
         """Protects `_is_closed` and `_is_running`."""
         self._is_closed = False
@@ -205,9 +201,7 @@ class PeriodicJob:
         """Call the job."""
 
     def is_closed(self) -> bool:
-        """Return whether the schedule is closed. After a schedule is closed, this process must not call its job. In a
-        forked child process, the schedules of the parent are closed.
-        """
+        """Whether the job must no longer be called. In a forked child, the parent's schedules are closed."""
         return self._is_closed or os.getpid() != self._pid
 
     async def write(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...] = ()) -> int:
@@ -240,9 +234,7 @@ class PeriodicJob:
         raise LeaseLost(f"{self!r} is led by another process: nothing was written")
 
     async def _run(self) -> None:
-        """Lead the schedule, and start again after each loss of the leadership, until the schedule or the client is
-        closed.
-        """
+        """Lead the schedule, again after each loss of the leadership, until it or the client is closed."""
         while not self.is_closed():
             try:
                 await self._lead()
@@ -339,9 +331,7 @@ class PeriodicJob:
             await progress.end(is_interrupted=is_interrupted and os.getpid() == self._pid)
 
     def _refund(self, state: RunState, revision: int) -> rpc_pb2.TxnRequest:
-        """Create a transaction that takes back the attempt which began at `revision`. It has no effect once the run is
-        done or another process has begun an attempt.
-        """
+        """Create a transaction that takes back the attempt begun at `revision`, unless the state has changed since."""
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(replace(state, attempt=state.attempt - 1)))
         txn = TxnBuilder().when(KeyReference(self.name).mod_revision == revision)
         return txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put))).request
@@ -404,9 +394,7 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
                 )
 
     async def close(self) -> None:
-        """Start no new run, wait for a run in progress, and let another process lead the schedule. This method can be
-        called several times.
-        """
+        """Start no new run, wait for one in progress, and let another process lead. Can be called several times."""
         await self._end()
         if self._task is not asyncio.current_task():
             await asyncio.wait((self._task,))

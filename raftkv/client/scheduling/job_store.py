@@ -56,10 +56,8 @@ class JobStore:
         return calls.put_request(self.jobs + job_id.encode(), value)
 
     def page(self, after: bytes, last: bytes | None) -> rpc_pb2.TxnRequest:
-        """Create a transaction that reads the next jobs after the key `after`, up to the key `last` (None: to the end
-        of the queue). The same transaction reads which of these jobs workers have claimed. Both ranges begin after the
-        job `after`, because the claims of a full page of jobs would otherwise exceed the limit. Jobs and claims are
-        read without their values.
+        """Create a transaction that reads the jobs after `after` up to `last` (None: the end) and their claims, without
+        values. The claims begin after `after`, too, or those of a full page would exceed the limit.
         """
         claims = self.taken + after[len(self.jobs) :] + b"\0"
         end = requests.end_of(self.jobs) if last is None else last + b"\0"
@@ -85,9 +83,7 @@ class JobStore:
         return bool(released - finished)
 
     def claim(self, job: KeyValue, lease: int, worker: bytes) -> rpc_pb2.TxnRequest:
-        """Create a transaction that takes a job, unless another worker has taken it. The transaction can be repeated,
-        because the method `claimed` recognizes a claim of an earlier attempt.
-        """
+        """Create a transaction that takes a free job. It can be repeated: `claimed` recognizes an earlier attempt."""
         claim = self.taken + job.key[len(self.jobs) :]
         count = rpc_pb2.PutRequest(key=job.key, ignore_value=True)
         take = rpc_pb2.PutRequest(key=claim, value=worker, lease=lease)
@@ -106,9 +102,7 @@ class JobStore:
         return Claimed(job, QueueEntry(claim.key, claim.create_revision, lease, done.revision))
 
     def finish(self, job: Claimed) -> TxnBuilder:
-        """Create a transaction that deletes a job if this worker still has it. If another worker has taken the job, the
-        transaction reads the other worker's claim. The caller can add writes to this transaction.
-        """
+        """Create a transaction that deletes a job if this worker still has it, and otherwise reads the claim."""
         deletes = (TxnOperation(_delete(key)) for key in (job.item.key, job.claim.key))
         return TxnBuilder().when(job.claim.is_held).then(*deletes).otherwise(OPERATIONS.get(job.claim.key))
 

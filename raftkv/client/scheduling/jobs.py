@@ -72,9 +72,7 @@ class TakenJob:
 
     @property
     def fencing_token(self) -> int:
-        """A number that increases with each attempt of a job, so that other systems can reject requests of an earlier
-        worker.
-        """
+        """A number that increases with each attempt, so that other systems can reject an earlier worker."""
         return self._job.claim.revision
 
     def require(self) -> None:
@@ -121,9 +119,7 @@ class TakenJob:
                     raise
 
     async def _end(self, error: BaseException | None) -> bool:
-        """Complete a job at the end of its `with` block, or return the job to the queue after an exception. Returns
-        True if the exception was logged and must not be raised again.
-        """
+        """End a `with` block: complete the job, or return it after an exception. True if that was logged and ends."""
         if os.getpid() != self._entered_by:
             return False
         if error is None and not self._is_over:
@@ -179,8 +175,7 @@ class AsyncJob(TakenJob):
         Raises:
             LeaseLost: this worker does not have the job any more. Nothing was written.
             FailedPrecondition: a counter of `kv.op.increment` would fall below its `least` value. Nothing was written.
-            RequestError: the request failed. The `outcome` of the exception says whether the writes might have been
-                applied.
+            RequestError: the request failed. Its `outcome` says whether the writes might have been applied.
         """
         await self._finish(writes, timeout)
 
@@ -303,9 +298,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         return {item.key[len(self._store.failed) :].decode(): item for item in found.items}
 
     async def retry(self, job_id: str, *, timeout: float | None = None) -> bool:
-        """Return a failed job to the queue, where it gets five more attempts. Returns False if no failed job has this
-        ID.
-        """
+        """Return a failed job to the queue, with five more attempts. Returns False if no failed job has this ID."""
         failed = await self._client.sender.send(calls.get(self._store.failed + job_id.encode()), timeout)
         if failed is None:
             return False

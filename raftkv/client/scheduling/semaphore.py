@@ -23,13 +23,7 @@ L = TypeVar("L", AsyncLock, Lock)
 
 
 class Slots(Generic[L]):
-    """The slots of a semaphore that this process has taken through one Python object. Other processes can hold further
-    slots of the same semaphore.
-
-    Args:
-        name: name of the semaphore.
-        make: function that creates a lock for one slot.
-    """
+    """The slots of a semaphore that were taken through one Python object. `make` creates the lock for one slot."""
 
     def __init__(self, name: object, make: Callable[[], L]) -> None:
         self._name = name
@@ -41,9 +35,8 @@ class Slots(Generic[L]):
         return slot
 
     def _left(self, caller: Caller) -> L:
-        """Return the slot to release at the end of a `with` block: the last one that `caller` took. A `with` block can
-        begin in one thread or task, and end in another. If `caller` itself holds no slot, another thread or task has
-        begun the `with` block. In this case, return the slot that was taken last.
+        """Return the slot to release: the last that `caller` took. If it has none, its block began in another thread or
+        task, and the last of all is returned.
         """
         of_caller = [held for held in self._held if held[0]() is caller]
         held = (of_caller or self._held)[-1]
@@ -55,9 +48,7 @@ class Slots(Generic[L]):
 
 
 class AsyncSemaphore(Slots[AsyncLock]):
-    """A semaphore. Create it with `AsyncClient.semaphore`. Several `async with` blocks can use the same object at the
-    same time, and each block gets its own slot.
-    """
+    """A semaphore. Create it with `AsyncClient.semaphore`. Concurrent `async with` blocks each get their own slot."""
 
     async def __aenter__(self) -> AsyncLock:
         return self._entered(this_task(), await self._make().__aenter__())
@@ -69,9 +60,7 @@ class AsyncSemaphore(Slots[AsyncLock]):
 
 
 class Semaphore(Slots[Lock]):
-    """A semaphore. Create it with `Client.semaphore`. Several `with` blocks can use the same object at the same time,
-    and each block gets its own slot.
-    """
+    """A semaphore. Create it with `Client.semaphore`. Concurrent `with` blocks each get their own slot."""
 
     def __enter__(self) -> Lock:
         return self._entered(threading.current_thread(), self._make().__enter__())
@@ -113,9 +102,7 @@ class SlotQueue(KeyQueue):
                 continue
 
     async def _has_room(self, place: QueueEntry, waits_for: dict[bytes, KeyValue], revision: int) -> QueueEntry | None:
-        """Wait until fewer than `slots` members are before this member in the queue. Returns None if the waiting
-        member's own key was deleted from the queue.
-        """
+        """Wait until fewer than `slots` members are before this one. Returns None if its key was deleted."""
         if len(waits_for) < self._slots:
             return replace(place, seen_at=revision)
         async with self.watch(None, revision=revision + 1) as events:
@@ -140,18 +127,12 @@ def _earlier(members: list[KeyValue], place: QueueEntry) -> list[KeyValue]:
 
 
 def _is_same(member: KeyValue, item: KeyValue) -> bool:
-    """Return whether `item` is a later version of the queue entry `member`. The result is False if the key was deleted
-    and created again, or if the key was attached to another lease.
-    """
+    """Whether `item` is a later version of `member`: not created again, and on the same lease."""
     return (item.create_revision, item.lease) == (member.create_revision, member.lease)
 
 
 def checked_slots(slots: int) -> int:
-    """Check the number of slots, which is the number of owners that a semaphore can have at the same time.
-
-    Raises:
-        ConfigError: the number of slots is not a whole number greater than 0.
-    """
+    """Return `slots`, or raise ConfigError unless it is a whole number greater than 0."""
     if not isinstance(slots, int) or isinstance(slots, bool) or slots < 1:
         raise ConfigError(f"slots is {slots!r}; it must be a whole number greater than 0")
     return slots

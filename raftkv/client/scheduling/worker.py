@@ -1,6 +1,4 @@
-"""A worker takes jobs from a queue. For each job, the worker creates a claim, which is a key that is attached to the
-worker's lease. This module runs on the client's event loop.
-"""
+"""Takes jobs from a queue, on the client's event loop. Each gets a claim: a key on the worker's lease."""
 
 from __future__ import annotations
 
@@ -35,22 +33,16 @@ RENEWAL_ATTEMPT: Final = 3
 """A job that a worker gives back in this or a later attempt gets all its attempts again; see `Worker.give_back`."""
 
 SPREAD: Final = 4
-"""If there are n other workers, a worker chooses its next job at random from the first `SPREAD` * n + 1 free jobs. If
-there is no other worker, jobs are taken in order.
-"""
+"""With n other workers, the next job is chosen at random from the first `SPREAD` * n + 1 free ones."""
 RIVALS: Final = 16
 RIVALS_S: Final = 1.0
-"""When another worker has taken a job first, this worker assumes for the next `RIVALS_S` seconds that there are at
-least `RIVALS` other workers.
-"""
+"""For this long after another worker took a job first, at least `RIVALS` other workers are assumed."""
 TRIES: Final = 3
 """Number of jobs that a worker tries to take before it reads the list of jobs again."""
 
 
 class Worker:
-    """The jobs that this process has taken from a queue through one queue object. If this object is garbage-collected
-    or its process dies, its unfinished jobs return to the queue.
-    """
+    """The jobs taken through one queue object. They return to the queue if it is collected or its process dies."""
 
     def __init__(self, home: EngineProvider, store: JobStore, ttl: int, *, timeout: float) -> None:
         self._home = home
@@ -59,18 +51,13 @@ class Worker:
         self._timeout = timeout
         self._granting: asyncio.Future[AsyncLease] | None = None
         self._near: bytes | None = None
-        """Key of the last job in the latest response that contained free jobs. The next time, this worker first reads
-        only the jobs up to this key. Servers count all keys in a requested range, so a short range is cheaper than the
-        whole queue.
+        """Last job of the latest response with free jobs. The next read first ends there, because servers count all
+        keys in a requested range.
         """
         self._next: deque[KeyValue] = deque()
-        """Jobs that no worker had claimed when this worker last read the queue. While there is no other worker, this
-        worker takes the jobs from this list in order. If another worker has taken a job from this list, the list is
-        cleared.
-        """
+        """Jobs that were free at the last read. They are taken in order, until another worker takes one of them."""
         self._interrupted: dict[bytes, tuple[KeyValue, bytes]] = {}
-        """Jobs that this worker has tried to take when a fork closed its connection, so that the result is unknown. The
-        dictionary maps the key of each job to the job and the value of the claim.
+        """Jobs whose claim a fork has interrupted, so that its result is unknown: the job and the claim's value by key.
         """
         self._lost_at = -RIVALS_S
         """The last time at which this worker tried to take a job, but another worker was faster."""
@@ -80,9 +67,7 @@ class Worker:
             lease.let_expire()
 
     async def take(self, limit: asyncio.Timeout) -> tuple[Claimed, AsyncLease]:
-        """Wait for a job, and take it. `limit` applies to the wait for a job. Every claim counts as an attempt to do the
-        job, so a claim that has begun gets more time.
-        """
+        """Wait for a job within `limit`, and take it. A claim that has begun gets more time: it counts as an attempt."""
         while True:
             revision, jobs = await self._find()
             for job in jobs:
@@ -108,9 +93,7 @@ class Worker:
                 await self._wait_for_job(revision)
 
     async def transact(self, request: rpc_pb2.TxnRequest) -> TxnResult:
-        """Apply a repeatable transaction. If no server responds or the node is busy, the client sends the transaction
-        again, without a time limit.
-        """
+        """Apply a repeatable transaction, without a time limit while no server responds or the node is busy."""
         return await self._send(lambda: calls.txn(request))
 
     async def release(self, job: Claimed) -> None:
@@ -176,9 +159,7 @@ class Worker:
         )
 
     async def _find(self) -> tuple[int, list[KeyValue]]:
-        """Return the revision at which the queue was read, and some of the first jobs that no worker had taken at this
-        revision.
-        """
+        """Return the revision of a read, and some of the first jobs that were free at it."""
         if self._interrupted:
             return 0, [job for job, _ in self._interrupted.values()]
         if self._next:
@@ -219,8 +200,8 @@ class Worker:
                         return
 
     async def _claim(self, job: KeyValue, lease: AsyncLease) -> Claimed | None:
-        """Take a job. If the caller is cancelled while it takes the job, return the job to the queue. If a fork has
-        interrupted an earlier attempt, repeat the same request, because the worker might already have the job.
+        """Take a job, and return it to the queue if the caller is cancelled. A request that a fork has interrupted is
+        repeated, because it might have succeeded.
         """
         new_claim = job, f"{this_process()} {secrets.token_hex(8)}".encode()
         _, worker = self._interrupted.pop(job.key, new_claim)

@@ -17,12 +17,7 @@ _PATCHERS: Final = (
 
 
 def check_threads() -> None:
-    """Check that no library has replaced Python's threads.
-
-    Raises:
-        ConfigError: gevent or eventlet has replaced Python's threads. With replaced threads, the client's event loop
-            would block all other threads forever.
-    """
+    """Raise ConfigError if gevent or eventlet has replaced threads: the event loop would block all others forever."""
     for name, module, question, part, instead in _PATCHERS:
         patcher: Any = sys.modules.get(module)
         if patcher is not None and getattr(patcher, question)(part):
@@ -33,9 +28,5 @@ def check_threads() -> None:
 
 
 def stays_here(one: object) -> NoReturn:
-    """Used as the method `__reduce__` of objects that must not be pickled for another process.
-
-    Raises:
-        TypeError: always. The error text says which object can be sent instead.
-    """
+    """The `__reduce__` of objects that cannot be pickled. Raises TypeError."""
     raise TypeError(f"{one!r} belongs to this process: give the client to the other one, and make it there")

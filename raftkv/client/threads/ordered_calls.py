@@ -12,9 +12,7 @@ P = ParamSpec("P")
 
 
 class OrderedCalls:
-    """Runs calls in the order in which they were queued. The thread exists only while there are calls. If one of the
-    queued calls raises an exception, the calls after it still run.
-    """
+    """Runs queued calls in order, even after one has raised. The thread exists only while there are calls."""
 
     def __init__(self) -> None:
         self._reset()

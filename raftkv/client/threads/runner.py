@@ -1,10 +1,8 @@
-"""Runs an event loop on a thread for a blocking client. The thread starts at first use, stops when the client is
-closed, and is replaced after a fork.
+"""Runs an event loop on a thread for a blocking client, from its first use until it is closed.
 
-Threads do not survive a fork in the child process, and two processes cannot share a connection. Before a fork, every
-blocking client therefore finishes its requests (for at most a second), closes its connections, and ends its thread.
-Parent and child both start a new thread when the client is next used. Blocking clients therefore support `os.fork` and
-`multiprocessing`. Asynchronous clients do not support forks.
+Threads do not survive a fork, and two processes cannot share a connection. Before a fork, every blocking client
+therefore finishes its requests (for at most a second), closes its connections, and ends its thread. Parent and child
+both start a new thread when the client is next used.
 """
 
 from __future__ import annotations
@@ -34,37 +32,28 @@ from raftkv.errors import Cancelled, Outcome
 T = TypeVar("T")
 
 PARK_S: Final = 1.0
-"""Maximum time for which a fork waits for calls in flight. If a call takes longer than this time, its outcome is
-unknown.
-"""
+"""Maximum time for which a fork waits for calls in flight. The outcome of slower calls is unknown."""
 _FORKED: Final = "grpcio channels do not survive a fork; create new channels and a new client in the child process"
 
 
 class LoopCall(Generic[T]):
-    """Runs a coroutine on the client's event loop for a thread that waits for it. Call `begin` on the event loop. In
-    the waiting thread, call `wait`, or call `give_up` to stop waiting.
+    """Runs a coroutine on the event loop (`begin`) for a thread that waits for it (`wait`, `give_up`).
 
-    A signal handler can raise an exception at any step of the main thread. If a signal handler raises an exception
-    within a `threading.Condition`, the condition can stay locked, and the event loop hangs when it reports the result.
-    `concurrent.futures.Future` and `threading.Event` contain a `threading.Condition`. `LoopCall` therefore uses only
-    plain `threading.Lock` objects, which do not contain a `threading.Condition`. A thread waits for a plain lock and
-    acquires it in a single step of C code. Each change of data that both threads use is a single assignment, so no
-    change can be interrupted halfway.
+    A signal handler can raise an exception at any step of the main thread. Within a `threading.Condition`, which
+    `concurrent.futures.Future` and `threading.Event` contain, this can leave it locked, and the event loop then hangs
+    when it reports the result. This class therefore uses only a plain lock, which is acquired in a single step of C
+    code, and changes shared data only by single assignments.
     """
 
     def __init__(self, work: Callable[[Engine], Coroutine[Any, Any, T]]) -> None:
-        """`work` creates the coroutine on the event loop. If the waiting thread created the coroutine and was then
-        interrupted, the coroutine might never be awaited.
-        """
+        """`work` creates the coroutine on the event loop: an interrupted thread could leave it never awaited."""
         self._work = work
         self._waiter = ThreadWaiter()
         self._task: asyncio.Task[T] | None = None
         self._is_given_up = False
 
     def begin(self, engine: Engine) -> None:
-        """Start the coroutine, and cancel it at once if the waiting thread has given up. Call this method on the event
-        loop.
-        """
+        """Start the coroutine, and cancel it at once if the thread has given up. Call this on the event loop."""
         self._task = asyncio.get_running_loop().create_task(self._work(engine))
         self._task.add_done_callback(self._tell)
         if self._is_given_up:  # The waiting thread gave up before this task was created.
@@ -80,9 +69,7 @@ class LoopCall(Generic[T]):
         return result
 
     def give_up(self) -> None:
-        """Cancel the coroutine if it has not ended. A thread calls `give_up` when it stops waiting for the result of
-        the coroutine.
-        """
+        """Cancel the coroutine, because the thread no longer waits for it."""
         self._is_given_up = True
         task = self._task
         if task is not None:
@@ -154,8 +141,8 @@ class Runner:
         self._created_in = os.getpid()
         self._limits = limits
         self._lock = threading.RLock()
-        """This lock protects all attributes below, and is held during a fork. The lock is reentrant, because garbage
-        collection on the same thread can close another client.
+        """Protects the attributes below, and is held during a fork. Reentrant, because garbage collection on the same
+        thread can close another client.
         """
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -167,9 +154,7 @@ class Runner:
         self._closed = False
         self._cannot_begin = False  # Whether the last attempt to start an event loop has failed.
         self._users: set[LoopTask] = set()
-        """Tasks of this client that restart on the new event loop after a fork, for example to renew leases or to
-        update mirrors.
-        """
+        """Tasks that restart on the new event loop after a fork, such as the renewals of leases."""
         _runners.add(self)
 
     def perform(self, operation: Operation[T], timeout: float) -> T:
@@ -183,9 +168,7 @@ class Runner:
         return lambda: operation.convert(self._answer(operation, waiter, engine))
 
     def _answer(self, operation: Operation[Any], waiter: ThreadWaiter, engine: Engine | None) -> Any:
-        """Sleep until the result arrives. If a fork ended the event loop before the operation could take effect, send
-        the operation again on the new event loop.
-        """
+        """Sleep until the result arrives. If a fork stopped the operation before it had an effect, send it again."""
         while True:
             try:
                 return waiter.wait()
@@ -196,9 +179,7 @@ class Runner:
             waiter, engine = self._submit(operation)
 
     def _submit(self, operation: Operation[Any]) -> tuple[ThreadWaiter, Engine | None]:
-        """Let the event loop send an operation. Returns the object that waits for the result, and the engine that sends
-        the operation.
-        """
+        """Pass an operation to the event loop. Returns its waiter, and the engine that sends it."""
         waiter = operation.waiter = ThreadWaiter()
         with self._lock:
             loop = self._running()
@@ -238,12 +219,9 @@ class Runner:
             call.wait()
 
     def run_anew(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = True) -> T:
-        """Run a coroutine on the event loop, and sleep until the coroutine has ended. In contrast to `run`, this method
-        runs the coroutine again on the new event loop if a fork has ended the event loop.
+        """Like `run`, but run the coroutine again on the new event loop if a fork has interrupted it.
 
-        Args:
-            work: function that creates the coroutine.
-            is_repeatable: if False, run the coroutine again only if it had no effect.
+        With `is_repeatable=False`, this happens only if it had no effect.
         """
         while True:
             began_on: list[Engine] = []
@@ -260,10 +238,7 @@ class Runner:
                     raise
 
     def goes_on_after(self, began_on: Sequence[Engine | None]) -> bool:
-        """Return whether the client can repeat a call that a fork of this process has interrupted. Before a fork, the
-        client closes its engine. After the fork, the client creates a new engine, which can repeat the call. If a fork
-        is in progress, wait for its end.
-        """
+        """Whether a new engine can repeat a call that a fork has interrupted. Waits for the end of the fork."""
         with self._lock:  # During a fork, callers wake up before the new engine exists.
             return not (self._closed or self._cannot_begin) and self._engine not in began_on
 
@@ -294,9 +269,7 @@ class Runner:
         self._end_users()  # If the client had a thread, the tasks ended with this thread.
 
     def forget(self) -> None:
-        """Close a client that was garbage-collected. This method does not wait for the lock, because this could cause a
-        deadlock: the thread that holds the lock might wait for this thread.
-        """
+        """Close a garbage-collected client without waiting for the lock, whose holder might wait for this thread."""
         self._closed = True
         if self._lock.acquire(blocking=False):
             try:
@@ -323,9 +296,7 @@ class Runner:
             self._lock.release()
 
     def resume_in_child(self) -> None:
-        """Prepare the client for use in the child process after a fork. The lock is replaced, because the threads that
-        used it do not exist in the child process.
-        """
+        """Resume in the child process, with a new lock: the threads that used the old one do not exist here."""
         self._drain_s = 0.0
         self._lock = threading.RLock()
         self._users = {user for user in self._users if user.leave_to_parent()}
@@ -402,22 +373,16 @@ class Runner:
         await engine.close(self._end_users() if self._closed else ())
 
     def _restart_users(self) -> None:
-        """Restart the tasks of this client on a new event loop. The tasks need the method `usable`, so call this method
-        after `_engine` was set.
-        """
+        """Restart the tasks on a new event loop. They need `usable`, so `_engine` must be set."""
         for user in list(self._users):
             user.use(self.usable())
 
     def _end_users(self) -> list[Operation[None]]:
-        """End all leases, because the client is closed. Returns the requests that the client must still send before it
-        closes its connections, for example to revoke leases.
-        """
+        """End the tasks of the closed client. Returns their last requests, for example to revoke leases."""
         return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
 
     def _submit_all(self) -> None:
-        """Send all waiting operations. Call this method on the event loop. Clear the flag `_told` before the queue is
-        read, so that a later operation notifies the event loop again.
-        """
+        """Submit the waiting operations, on the event loop. `_told` is cleared first, so that no later one is missed."""
         self._told = False
         engine, inbox = self._engine, self._inbox
         assert engine is not None, "operations came in without an engine"

@@ -1,17 +1,14 @@
-"""A stream on which a connection sends its batches. The batches are numbered, and the server can answer them in any
-order.
+"""The stream on which a connection sends its numbered batches. The server can answer them in any order.
 
     call ─► table of expected answers ◄── answers, as they arrive
       └───► unsent, while the server has no room ═► server
 
-For client and server, a message on an open stream takes less than half the time of a separate call. When a batch times
-out, its later answer is ignored and the stream continues. When the stream ends, all callers that still wait for an
-answer get an error with the reason. For a batch that was not sent, the error says that the server has certainly not
-received it.
+A message on an open stream takes client and server less than half the time of a separate call. If a batch times out,
+its answer is ignored and the stream continues. When the stream ends, all waiting batches fail with the reason, and
+those that were not sent count as not applied.
 
-The client sends no batches before the server has accepted the stream. A server that has accepted the stream supports
-batches. If the stream ends after it was accepted, the client therefore reports a failure, and does not conclude that
-the server lacks support for batches.
+No batch is sent before the server has accepted the stream. That proves that it supports batches, so a later end is
+always a failure.
 """
 
 from __future__ import annotations
@@ -40,12 +37,7 @@ _TOO_LATE: Final = Failure(Code.DEADLINE_EXCEEDED, "Deadline Exceeded", Outcome.
 
 
 class BatchStream:
-    """An open call of the RPC `Batches`, on the running event loop.
-
-    Args:
-        call: the gRPC call, which is used only by this object.
-        address: address of the server, for error messages.
-    """
+    """An open call of the RPC `Batches`, which only this object uses. `address` names the server in errors."""
 
     def __init__(self, call: GrpcCall, address: str) -> None:
         self._call = call
@@ -65,9 +57,7 @@ class BatchStream:
 
     @property
     def is_open(self) -> bool:
-        """Whether the stream is open. Only an open stream can deliver further answers. A stream that was closed never
-        opens again.
-        """
+        """Whether the stream can deliver further answers. It never opens again."""
         return self._is_open
 
     def send(self, batch: bytes, deadline: float, on_answer: Callable[[Answer], None]) -> int:
@@ -120,9 +110,7 @@ class BatchStream:
             self._call.cancel()
 
     def _settle(self, number: int, answer: Answer) -> None:
-        """Pass an answer to its caller, unless the caller no longer waits. If the client could not send a batch, the
-        error says that the batch was not applied.
-        """
+        """Pass an answer to its caller, if it still waits. A batch that was never sent was not applied."""
         awaited = self._awaited.get(number)
         if awaited is None:
             return

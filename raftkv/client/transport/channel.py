@@ -33,18 +33,12 @@ from raftkv.net.http2.hpack import Fields
 
 LIMITS: Final = Limits()
 MESSAGE_BYTES_MAX: Final = 2**32
-"""Maximum size of a response in bytes. This limit on the size of a response is very large, because a client that cannot
-read the response to a write does not know whether the write was applied.
-"""
+"""Maximum size of a response. It is huge, because an unread response leaves the outcome of its write unknown."""
 ASK_AFTER_S: Final = 6.0
-"""If a server sends nothing for this time while calls are waiting, the client sends an HTTP/2 ping. A shorter time
-would cause more pings, and etcd closes a connection that sends too many pings.
-"""
+"""Silence, while calls wait, after which an HTTP/2 ping is sent. etcd closes a connection with too many pings."""
 SIGN_S: Final = 2.0
 NEXT_ADDRESS_S: Final = 0.25
-"""If a host name has several addresses, and an address does not answer within this time, the client tries the next
-address in parallel.
-"""
+"""Time after which the next address of a host name is tried in parallel."""
 CLOSE_S: Final = 0.1
 HEADERS_KEPT_MAX: Final = 100
 
@@ -168,9 +162,7 @@ class Call(Stream):
             self._on_room()
 
     def _end(self, end: End, code: ErrorCode | None = None) -> None:
-        """End the call. If `code` is given, and the server might still send or expect data, reset the stream with this
-        code.
-        """
+        """End the call. With `code`, reset the stream if the server might still send or expect data."""
         if self.end is not None:
             return
         self.end = end
@@ -206,12 +198,7 @@ class Channel(asyncio.Protocol):
 
     @classmethod
     async def connect(cls, address: str, tls: ClientTls | None) -> Channel:
-        """Connect to an endpoint as returned by `parse_endpoints`. This method has no time limit of its own, so the
-        caller must set one.
-
-        Raises:
-            NotConnected: the attempt failed. The error text contains the reason.
-        """
+        """Connect to an endpoint from `parse_endpoints`, or raise NotConnected. The caller sets the time limit."""
         target = target_of(address)
         loop = asyncio.get_running_loop()
         channel = cls(target.authority, is_secure=target.is_secure)
@@ -390,8 +377,6 @@ class Channel(asyncio.Protocol):
 
 
 async def _let_close() -> None:
-    """Let the event loop run a few times, so that it closes the socket of a failed connection. The program might stop
-    the event loop as soon as this function has returned.
-    """
+    """Let the event loop close the socket of a failed connection, before the program can stop the loop."""
     for _ in range(3):
         await asyncio.sleep(0)

@@ -1,12 +1,10 @@
-"""A connection to one server. A `Connection` connects only once, and cannot be used again after it has ended.
+"""A connection to one server. It connects only once; `pool.py` chooses the endpoint, and `engine.py` repeats
+operations.
 
-Calls and batches are only sent while there is a connection. If an endpoint cannot be reached, a write to this endpoint
-was certainly not sent.
+Nothing is sent without a connection, so a write to an unreachable endpoint was certainly not sent.
 
-Servers, and especially proxies, limit the number of streams on one HTTP/2 connection. When all streams are in use, a
-`Connection` opens another channel to the same server, so that a new call never waits for the end of another call.
-
-`pool.py` chooses the endpoint, and `engine.py` repeats operations.
+Servers, and especially proxies, limit the streams on one HTTP/2 connection. When all are in use, a `Connection` opens
+another channel to the same server, so that a new call never waits for the end of another.
 """
 
 from __future__ import annotations
@@ -30,9 +28,8 @@ from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.pb import paths, store_pb2
 
 _SHARED_BYTES_MAX: Final = 4 << 20
-"""The client sends many batches on one shared stream. If a server rejects a batch because of its size, the whole stream
-ends. A batch with more bytes than `_SHARED_BYTES_MAX` is therefore sent on a separate stream. Every server accepts
-batches that are twice as large as `_SHARED_BYTES_MAX`.
+"""A larger batch gets a stream of its own, because a server that rejects its size ends the whole stream. Every server
+accepts twice this size.
 """
 _GONE: Final = End(Code.UNAVAILABLE, "the connection broke", was_refused=True)
 _FULL: Final = End(Code.UNAVAILABLE, "the server takes no more calls at once", was_refused=True)
@@ -63,9 +60,7 @@ class Connection:
         self.retired = False
         self._access = access
         self._channels: list[GrpcChannel] = []
-        """All channels to the server. The connection to the server counts as open as long as the first channel in this
-        list is open.
-        """
+        """All channels to the server. The connection counts as open as long as the first one is."""
         self._growing = asyncio.Lock()
         self._sharing = asyncio.Lock()
         self._shared: BatchStream | None = None
@@ -90,9 +85,7 @@ class Connection:
 
     @property
     def answered_at(self) -> float:
-        """`time.monotonic()` at which data has last arrived from the server. A large response can take long to arrive, so
-        each part of a response counts.
-        """
+        """`time.monotonic()` at which data last arrived. Each part of a response counts, since a large one takes long."""
         return max((channel.answered_at for channel in self._channels), default=0.0)
 
     async def connect(self) -> bool:
@@ -105,8 +98,8 @@ class Connection:
         return True
 
     def send_batch(self, request: bytes, deadline: float, on_answer: Callable[[Answer], None]) -> bool:
-        """Send an encoded BatchRequest at once; see `BatchStream.send`. Returns False if this is not possible, because
-        the batch is large or the shared stream is not open. Use `call_batch` in this case.
+        """Send a batch at once on the shared stream. If it is large or the stream is not open, return False; the caller
+        then uses `call_batch`.
         """
         if self._shared is None or not self._is_shared_usable() or len(request) > _SHARED_BYTES_MAX:
             return False
@@ -185,9 +178,7 @@ class Connection:
                 self._login.token, self._token_since = self._token, time.monotonic()
 
     def wants_another_login(self, message: str, began: float) -> bool:
-        """Return whether a call that began at the time `began` was rejected because its token has expired. After a call
-        was rejected because of an expired token, the client requests a new token before the next call.
-        """
+        """Whether a call that `began` at this time failed for an expired token. The next call then logs in again."""
         if self._login is None or not is_over(message):
             return False
         if began >= self._token_since:
@@ -241,22 +232,13 @@ class Connection:
             raise CallFailed(unreadable(self.address, error)) from error
 
     def _free_channel(self) -> GrpcChannel | None:
-        """Return a channel on which a call can begin now; None if no channel accepts another call.
-
-        Raises:
-            CallFailed: the connection has ended.
-        """
+        """Return a channel with room for a call, or None. Raises CallFailed if the connection has ended."""
         if not self.is_ready:
             raise CallFailed(failure_of(_GONE))
         return next((channel for channel in self._channels if channel.has_room), None)
 
     async def _another_channel(self) -> GrpcChannel:
-        """Return a channel that has room for another call. If all existing channels are full, open a new channel. The
-        caller must begin a call on the returned channel at once.
-
-        Raises:
-            CallFailed: the server refuses another channel.
-        """
+        """Return a channel with room, a new one if necessary. The caller must begin its call at once."""
         async with self._growing:
             channel = self._free_channel()
             if channel is None:

@@ -54,14 +54,11 @@ _RETRY_MAX_S: Final = 0.25
 _TIMER_GRAIN_S: Final = 0.001
 _DRAIN_STEP_S: Final = 0.002
 READING_S: Final = 0.1
-"""If this process was paused for more than this number of seconds, the responses of servers might have arrived during
-the pause. The client first reads received data for `READING_S` seconds. After that, the client checks whether a server
-has stopped responding.
+"""After this process was paused for longer than this, it reads for as long before it judges a server silent: responses
+might have arrived during the pause.
 """
 _FIRST_S: Final = 1.0
-"""The method `ask_first` sends a request that must have a response before the client sends other operations. If there
-is no response within this number of seconds, the client sends the other operations anyway.
-"""
+"""Maximum time for which other operations wait for the response to `ask_first`."""
 LAST_S: Final = 0.5
 """Maximum time for which `close` waits for the responses to the final operations."""
 _SESSION_OPEN_S: Final = 5.0
@@ -102,15 +99,10 @@ class Engine:
     # For callers.
 
     async def perform(self, operation: Operation[T], timeout: float) -> T:
-        """Send an operation, and wait for its result.
-
-        Args:
-            operation: an operation that was not sent before.
-            timeout: seconds, including the wait for space in the queue.
+        """Send a new operation, and wait for its result. `timeout` includes the wait for space in the queue.
 
         Raises:
-            RequestError: the request failed. The `outcome` of the exception says whether a write might have been
-                applied.
+            RequestError: the request failed. Its `outcome` says whether a write might have been applied.
         """
         operation.deadline = time.monotonic() + timeout
         if self._first:
@@ -125,9 +117,7 @@ class Engine:
         return operation.convert(await waiter)
 
     def ask_first(self, operation: Operation[Any], timeout: float) -> asyncio.Future[Any]:
-        """Send an operation. The client sends later operations only after this operation has a response. Returns the
-        response as a future.
-        """
+        """Send an operation, and hold later ones back until it has a response. Returns that as a future."""
         operation.deadline = time.monotonic() + timeout
         waiter = operation.waiter = self._loop.create_future()
         self._first.add(waiter)
@@ -193,12 +183,10 @@ class Engine:
             await asyncio.sleep(_DRAIN_STEP_S)
 
     async def close(self, last: Sequence[Operation[Any]] = ()) -> None:
-        """Stop. Operations that were never sent are not applied. The outcome of writes that were sent, but have no
-        response yet, is unknown. This method can be called several times.
+        """Stop. Unsent operations are not applied, and unanswered writes are unknown. Can be called several times.
 
         Args:
-            last: operations to send at the end, for example to revoke leases. The client sends the final operations
-                after all other calls have ended, and waits for their responses for at most `LAST_S` seconds.
+            last: operations to send after all other calls have ended, for example to revoke leases. They get `LAST_S`.
         """
         if self._closed:
             return
@@ -273,9 +261,7 @@ class Engine:
         queue.let_in()
 
     def _session_for(self, connection: Connection) -> Session | None:
-        """Return the session that gives new writes their sequence numbers. Return None if there is no session yet, if
-        the session is full, or if the server does not support sessions.
-        """
+        """Return the session for new writes; None if there is none yet, it is full, or the server has no sessions."""
         session = self._session
         if session is not None and not session.is_fresh:
             session = self._session = None
@@ -292,9 +278,7 @@ class Engine:
         self._arm(operation.deadline)
 
     def _session_opened(self, opening: asyncio.Future[store_pb2.OpenSessionResponse]) -> None:
-        """Use the new session. If the session could not be opened, the client tries again at the next write, unless the
-        server does not support sessions.
-        """
+        """Use the new session. After a failure, the next write tries again, unless the server has no sessions."""
         self._is_opening_session = False
         if opening.exception() is None:
             response = opening.result()
@@ -352,9 +336,7 @@ class Engine:
             self._landed(call)
 
     def _landed(self, call: InFlightCall) -> None:
-        """Make room for the next call. If a caller sends its next operation as soon as it has its result, `_flush` runs
-        after this caller, and sends the operation without another turn of the event loop.
-        """
+        """Make room for the next call. `_flush` runs after the woken callers, so their next operations go in one turn."""
         self._in_flight.discard(call)
         connection = call.connection
         if call.batched:
@@ -366,9 +348,7 @@ class Engine:
             self._flush_soon()
 
     def _own(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task. If the task raises an exception, report it, because the exception can only be caused by a bug
-        in this module.
-        """
+        """Start a task, and report its exception, which can only be a bug."""
         task = self._loop.create_task(work)
         task.add_done_callback(self._report)
         return task
@@ -444,10 +424,7 @@ class Engine:
         self._queue.put_back(again)
 
     def _is_to_go_again(self, call: InFlightCall, operation: Operation[Any], failure: Failure) -> bool:
-        """Return whether to send an operation again after its call has failed. If the client has already sent the
-        operation again in another call, the method returns False. If the client must not repeat the operation, the
-        method returns False, and the caller of the operation gets an error.
-        """
+        """Whether to send an operation again. If not, it fails, unless it was already sent again in another call."""
         if call.has_moved(operation):
             return False
         operation.trouble = f"{call.connection.address}: {failure.message}"
@@ -566,9 +543,7 @@ class Engine:
         return max(call.stalls_at(self._limits.stall_s), self._awake_since + READING_S)
 
     def _leave_if_stalled(self, stalled: InFlightCall, now: float) -> None:
-        """If the server of a call has not responded for too long, switch to another server. Repeatable operations that
-        still wait for the unresponsive server are sent again.
-        """
+        """Leave the server of a call if it was silent for too long, and send its repeatable operations elsewhere."""
         if self._stall_check_at(stalled) > now:
             return
         self._trouble = f"{stalled.connection.address} accepts calls and does not answer"

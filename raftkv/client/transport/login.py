@@ -1,8 +1,4 @@
-"""The login of a client: user name, password and token.
-
-Login tokens expire after some time. The tokens of etcd also expire when the server restarts. When a token has expired,
-the connection requests a new one.
-"""
+"""The login of a client. The connection replaces its token when it expires, which etcd's also do at a restart."""
 
 from __future__ import annotations
 
@@ -71,9 +67,7 @@ def needs_none(code: Code, message: str) -> bool:
 
 
 def is_about_login(message: str) -> bool:
-    """Return whether a server has rejected a call because of a missing, invalid or expired login token. An earlier
-    attempt to send the same operation might still have been applied.
-    """
+    """Whether a call was rejected for its login. An earlier attempt might still have been applied."""
     return message == AUTH_FAILED or is_over(message)
 
 

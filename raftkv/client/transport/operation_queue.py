@@ -84,9 +84,7 @@ class OperationQueue:
         return operation
 
     def take(self, *, operations_max: int, bytes_max: int, repeatable_only: bool = False) -> list[Operation[Any]]:
-        """Take the operations of the next batch from the queue. Stop at the first operation that must be sent alone.
-        With `repeatable_only`, also stop at the first operation that the client must not send twice.
-        """
+        """Take the next batch, up to an operation that goes alone or, with `repeatable_only`, is not repeatable."""
         operations = self._operations
         taken: list[Operation[Any]] = []
         size = 0
@@ -105,9 +103,7 @@ class OperationQueue:
         return taken
 
     def expired(self, now: float) -> list[Operation[Any]]:
-        """Remove the operations whose deadline has passed, and calculate the earliest deadline of the remaining
-        operations.
-        """
+        """Remove the operations whose deadline has passed, and update `earliest`."""
         if self.earliest > now:
             return []
         expired = [operation for operation in self._operations if operation.deadline <= now]
@@ -156,10 +152,7 @@ class InFlightCall:
         self.moved = False  # Whether repeatable operations of this call were queued again for another endpoint.
 
     def stalls_at(self, stall_s: float) -> float:
-        """Return the time at which the server of this call counts as unresponsive. Each time that the operations move
-        to another server, the client waits twice as long for a response before it moves them again, because the
-        operations might be slow on every server.
-        """
+        """When the server counts as unresponsive. The wait doubles at each move, since every server might be slow."""
         moves = min(operation.moves for operation in self.operations)
         return max(self.started, self.connection.answered_at) + stall_s * (1 << moves)
 

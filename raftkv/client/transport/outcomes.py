@@ -42,14 +42,10 @@ from raftkv.net.grpc_status import End
 from raftkv.pb import store_pb2
 
 _ANSWERS = frozenset({Code.INVALID_ARGUMENT, Code.NOT_FOUND, Code.FAILED_PRECONDITION, Code.OUT_OF_RANGE})
-"""Error codes with which the state machine rejects a command. If a write was sent several times, and the last attempt
-is rejected with one of these codes, no attempt was applied.
-"""
+"""Codes with which the state machine rejects a command. After one of these, no attempt of the write was applied."""
 _SILENCE = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED})
 _BY_PROXY = frozenset({Code.CANCELLED, Code.UNKNOWN, Code.ABORTED, Code.INTERNAL})
-"""Error codes with which a proxy, or a server that is shutting down, ends a call. If a proxy or a stopping server has
-ended a call, the call can be repeated.
-"""
+"""Codes with which a proxy or a stopping server ends a call. Such a call can be repeated."""
 _LASTING = (
     "etcdserver: ",
     "raftkv: ",
@@ -60,9 +56,7 @@ _LASTING = (
 )
 """If an error text begins with one of these strings, another attempt would fail with the same error."""
 _OURS = "raftkv: "
-"""Error texts about sessions begin with this string. If a write was sent several times, an error about its session
-rejects only the last attempt, and an earlier attempt might have been applied.
-"""
+"""Beginning of errors about sessions. They reject only the last attempt; an earlier one might have been applied."""
 
 _NOTES = {
     REQUEST_TOO_LARGE: "a request has up to 1.5 MiB, unless servers are started with another --max-request-bytes",
@@ -95,9 +89,7 @@ class Failure:
 
     @property
     def is_silence(self) -> bool:
-        """Whether the call might have failed before the server processed it. If the server has possibly not processed
-        the call, the client cannot conclude which methods the server supports.
-        """
+        """Whether the server might never have processed the call, which then says nothing about its methods."""
         return self.code in _SILENCE
 
     def may_resend(self, operation: Operation[Any]) -> bool:
@@ -123,9 +115,7 @@ class Failure:
 
 
 class CallFailed(Exception):
-    """A call has ended without a response. The attribute `failure` describes the reason. The client catches this
-    exception itself, so `CallFailed` is not public.
-    """
+    """A call has ended without a response. The client catches this exception itself."""
 
     def __init__(self, failure: Failure) -> None:
         super().__init__(failure.message)
@@ -143,9 +133,7 @@ def failure_of(end: End) -> Failure:
 
 
 def failure_in_answer(failure: store_pb2.Failure) -> Failure:
-    """Interpret an error in the response to a batch. The error can concern the whole batch or one operation, and says
-    whether a write might have been applied.
-    """
+    """Interpret an error that a server has reported, with its outcome, for a batch or one of its operations."""
     not_applied = failure.outcome == store_pb2.Failure.NOT_APPLIED
     return Failure(_code(failure.code), failure.message, Outcome.NOT_APPLIED if not_applied else Outcome.UNKNOWN)
 

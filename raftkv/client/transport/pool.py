@@ -1,12 +1,10 @@
-"""Chooses the endpoint that the client uses. The client keeps an endpoint until it fails, and then switches to the next
-one.
+"""Chooses the endpoint. The client keeps one until it fails, and then switches to the next.
 
     current ──lost / stalled / rejects──► retired ──its last call ends──► closed
        ▲
        └── the first attempt that connects
 
-After a failure, the client first tries to connect to the next endpoint. If an endpoint refuses the connection, or does
-not answer within `STAGGER_S` seconds, the client also tries the next endpoint.
+If an endpoint refuses the connection, or does not answer within `STAGGER_S`, the next one is tried, too.
 """
 
 from __future__ import annotations
@@ -58,11 +56,7 @@ class Pool:
         return Pool(self._access, connect_timeout_s=self._connect_timeout_s)
 
     def drop(self, connection: Connection) -> None:
-        """Mark a connection as failed, so that new calls do not use it. The next attempt to connect begins with the
-        endpoint after the failed one.
-
-        When a connection breaks, all its calls fail, but the client switches to the next endpoint only once.
-        """
+        """Retire a failed connection, and continue at the next endpoint. That happens once, however many calls fail."""
         if connection is self.current:
             log.warning("lost %s", connection.address)
             self.current = None
@@ -76,9 +70,7 @@ class Pool:
             self._close_later(connection)
 
     async def connect(self) -> Connection | None:
-        """Connect to the first endpoint that answers. Returns None if all endpoints refused the connection or did not
-        respond in time.
-        """
+        """Connect to the first endpoint that answers; None if all refuse or do not answer in time."""
         addresses = self.addresses[self._next :] + self.addresses[: self._next]
         attempts: dict[asyncio.Task[bool], Connection] = {}
         try:
@@ -97,9 +89,7 @@ class Pool:
             await self._abandon(attempts)
 
     def open(self, address: str) -> Connection:
-        """Create a `Connection` object, which the caller must then connect to its endpoint. The pool closes the
-        connection when the connection is retired and has no calls in flight, or when the pool itself is closed.
-        """
+        """Create a connection for the caller to connect. It is closed with the pool, or when retired and idle."""
         connection = Connection(address, self._access)
         self._open.add(connection)
         return connection
@@ -114,10 +104,7 @@ class Pool:
     async def _first(
         self, attempts: dict[asyncio.Task[bool], Connection], limit_s: float, *, all_of: bool
     ) -> Connection | None:
-        """Return the first connection that is established. Returns None after `limit_s` seconds, or as soon as an
-        endpoint refuses the connection. With `all_of`, the function returns None only after all endpoints have refused
-        the connection.
-        """
+        """Return the first connection made; None after `limit_s`, or when one endpoint (`all_of`: each) has refused."""
         loop = asyncio.get_running_loop()
         end = loop.time() + limit_s
         while attempts:
@@ -155,16 +142,10 @@ def cannot_connect(addresses: Sequence[str], refusals: Mapping[str, str]) -> str
 
 
 async def ask_one(pool: Pool, operation: Operation[T], address: str, timeout: float) -> T:
-    """Send one operation to a given endpoint, over a separate connection and without retries. Return its result.
-
-    Args:
-        pool: opens and closes the connection.
-        operation: an operation that was not sent before.
-        address: address of the endpoint, in the format that `parse_endpoints` returns.
-        timeout: seconds for the attempt to connect and the call together.
+    """Send a new operation to `address`, on its own connection and without retries. `timeout` includes connecting.
 
     Raises:
-        RequestError: the request failed. The `outcome` of the exception says whether a write might have been applied.
+        RequestError: the request failed. Its `outcome` says whether a write might have been applied.
     """
     connection = pool.open(address)
     connection.unary_calls_in_flight += 1

@@ -17,22 +17,13 @@ from typing import Any, Final
 from raftkv.client.operation import Operation, session_field
 
 OUTSTANDING_MAX: Final = 16_384
-"""Maximum number of writes without a result in one session. For each session, servers store the results of at least
-this number of writes. Servers store the results of at most four times this number of writes.
-"""
+"""Maximum number of writes without a result in one session. Servers store one to four times as many results."""
 _IDLE_SHARE: Final = 0.5
-"""If a session was not used for this fraction of its TTL, the client opens a new session. Opening a session costs one
-call.
-"""
+"""A session that was idle for this fraction of its TTL is replaced, which costs one call."""
 
 
 class Session:
-    """A session of one client. The session numbers the client's writes.
-
-    Args:
-        session_id: the ID that the cluster has assigned to the session.
-        ttl_s: idle time after which the cluster deletes the session.
-    """
+    """Numbers the writes of one client. The cluster assigns `session_id`, and deletes the session after `ttl_s` idle."""
 
     def __init__(self, session_id: int, ttl_s: float) -> None:
         self.tag = session_field(session_id)
@@ -45,9 +36,7 @@ class Session:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether the cluster certainly still stores this session. A session with writes in flight is kept, because
-        only this session can tell the outcome of these writes.
-        """
+        """Whether the cluster certainly still has this session, or writes in flight need it to learn their outcome."""
         if self.settled_below < self._next:
             return True
         return time.monotonic() - self._used_at < self._ttl_s * _IDLE_SHARE

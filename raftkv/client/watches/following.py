@@ -47,16 +47,12 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
 
     @property
     def state(self) -> dict[bytes, KeyValue]:
-        """All keys that this object follows, including the changes in the last returned batch. Callers must not change
-        this dictionary.
-        """
+        """All followed keys, including the changes of the last returned batch. Do not change this dictionary."""
         return self._followed.state
 
     @property
     def revision(self) -> int:
-        """The revision of the last batch that this object has returned. To continue after this batch later, pass the
-        revision to `follow(revision=…)`.
-        """
+        """Revision of the last returned batch. To continue after it later, pass it to `follow(revision=…)`."""
         return self._followed.revision
 
     async def next(self, *, timeout: float | None = None) -> WatchBatch:
@@ -139,9 +135,8 @@ class Follow(Closing, Iterator[WatchBatch]):
 
 
 class StateReading:
-    """Reads the keys of a range in a background task. If a caller times out, the task continues, and the next call gets
-    its result. When a read has ended, the next call starts another read. Use this object only on the client's event
-    loop.
+    """Reads a range in a background task. If a caller times out, the next call gets the result. Use it only on the
+    client's event loop.
 
     Args:
         where: arguments of `range` that select the keys.
@@ -203,9 +198,7 @@ class FollowedState:
         return 0 if self.is_lost else self.revision
 
     def begin(self, revision: int, items: Sequence[KeyValue]) -> WatchBatch | None:
-        """Replace the state with all keys that were read at the given revision. Returns the differences to the previous
-        state, or None if the caller already has the new state.
-        """
+        """Replace the state with the keys at `revision`. Returns the differences; None if the caller has this state."""
         before, self.state = self.state, {item.key: item for item in items}
         is_known, self._is_known_to_caller = self._is_known_to_caller and not self.is_lost, False
         self.revision, self.is_lost = revision, False
@@ -235,11 +228,7 @@ class FollowedState:
 
 
 def followed(key: Key | None, prefix: Key | None) -> dict[str, Any]:
-    """Return the arguments of `range` for one key or for a prefix.
-
-    Raises:
-        ConfigError: either a key or a prefix must be given, but not both.
-    """
+    """Return the arguments of `range` for a key or a prefix. Raises ConfigError unless exactly one is given."""
     if (key is None) == (prefix is None):
         raise ConfigError("follow needs a key, or a prefix")
     return {"prefix": prefix} if key is None else {"start": key, "end": to_bytes(key) + b"\0"}

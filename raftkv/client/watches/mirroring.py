@@ -1,10 +1,8 @@
-"""Read-only dictionaries with the values of all keys that have a prefix. A task on the client's event loop keeps them
-up to date.
+"""Read-only dictionaries of all keys with a prefix, which a task on the client's event loop keeps up to date.
 
     reading of all keys ─► changes ─► values ─► callbacks, `wait`
 
-All values in a dictionary belong to the same revision, so they include all changes of a transaction or none. Other
-threads can read the mirrored values at any time.
+Any thread can read them. All values belong to one revision, so they include all changes of a transaction or none.
 """
 
 from __future__ import annotations
@@ -42,8 +40,7 @@ Codec = Literal["text", "json", "bytes"] | Callable[[bytes], Any]
 OnChange = Callable[[frozenset[str]], object]
 """A function that is called with the names of all changed values after each update of the dictionary."""
 OnError = Callable[[str | None, Exception], object]
-"""A function that is called with the name of a value that cannot be decoded, or with None if the keys cannot be read.
-"""
+"""Called with the name of a value that cannot be decoded, or with None if the keys cannot be read."""
 
 CODECS: Final[Mapping[str, Callable[[bytes], Any]]] = {"text": bytes.decode, "json": json.loads, "bytes": bytes}
 RETRY_S: Final = 1.0
@@ -51,15 +48,12 @@ RETRY_S: Final = 1.0
 
 
 class MirrorTask:
-    """Keeps the values of a mirror up to date. After a fork, this task continues in the parent and in the child
-    process.
+    """Keeps the values of a mirror up to date, after a fork in both processes.
 
     Attributes:
-        values: maps names to decoded values. A name is a key without the prefix. Every update changes or replaces this
-            dictionary in one step.
+        values: decoded values by name, which is the key without the prefix. Every update is a single step.
         revision: revision of the store that the values belong to.
-        errors: maps names to the reason why their current value cannot be decoded. If the current value of a name
-            cannot be decoded, `values` keeps the last value that could be decoded.
+        errors: why the current value of a name cannot be decoded. `values` keeps the last valid one.
         is_stale: whether the values come from one node's own state, and no quorum has confirmed them yet.
     """
 
@@ -107,13 +101,7 @@ class MirrorTask:
             raise
 
     async def wait(self, revision: int | None, timeout: float | None) -> int:
-        """Wait until something changes, or until the values belong to `revision` or a later revision. Returns the new
-        revision.
-
-        Raises:
-            DeadlineExceeded: nothing has changed in time, or `revision` was not reached in time.
-            Cancelled: the mirror or the client was closed.
-        """
+        """See `AsyncMirror.wait`."""
         wanted = self.revision + 1 if revision is None else revision
         if self.revision >= wanted:
             return self.revision
@@ -184,9 +172,7 @@ class MirrorTask:
             await asyncio.sleep(RETRY_S)
 
     async def _begin_stale(self, engine: Engine, error: RequestError) -> bool:
-        """After the first read has failed with `error`, read the keys without a quorum if this is allowed. Returns
-        whether the mirror has values now.
-        """
+        """After the first read has failed, read without a quorum if allowed. Returns whether there are values now."""
         if not self._allows_stale or not isinstance(error, Unavailable | DeadlineExceeded):
             return False
         pages = Pages(range_request(prefix=self.prefix, serializable=True))
@@ -251,9 +237,7 @@ class MirrorTask:
 
 
 class _MirrorValues(Mapping[str, Any]):
-    """The read-only dictionary that callers use. When this dictionary is garbage-collected, the task that updates it
-    ends.
-    """
+    """The dictionary that callers use. Its task ends when it is garbage-collected."""
 
     def __init__(self, task: MirrorTask) -> None:
         self._task = task
@@ -271,9 +255,7 @@ class _MirrorValues(Mapping[str, Any]):
 
     @property
     def errors(self) -> Mapping[str, Exception]:
-        """Maps names to the reason why their current value cannot be decoded. If the current value of a name cannot be
-        decoded, the mirror keeps the last valid value, if there was one.
-        """
+        """Why the current value of a name cannot be decoded. The mirror keeps the last valid value, if any."""
         return self._task.errors.copy()
 
     def copy(self) -> dict[str, Any]:
@@ -328,9 +310,7 @@ class AsyncMirror(_MirrorValues, AsyncClosing):
 
 
 class Mirror(_MirrorValues, Closing):
-    """A read-only dictionary that the client keeps up to date. Create it with `Client.mirror`. The callbacks of a
-    mirror run one after the other, on a separate thread.
-    """
+    """A dictionary that stays current. Create it with `Client.mirror`. Its callbacks run in order, on another thread."""
 
     client: object = None
     """Reference to the client, which keeps the client open while this object exists."""

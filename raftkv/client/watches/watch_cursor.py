@@ -1,11 +1,8 @@
-"""The position of a watch in the history, which determines what the client requests from a server and how it interprets
-the responses. This module uses no connection.
+"""The position of a watch in the history: what to request from a server, and how to interpret its responses. Pure.
 
-After a failure, a watch continues at another server from the last revision that it has received, *including that
-revision*. The client ignores the events that it receives a second time. A watch that continued at the *next* revision
-could miss deletions after a compaction. A compaction removes the deletions at the compact revision from the history,
-and a watch that begins at the compact revision gets no error. A watch that begins one revision earlier gets an error,
-which says that the history is compacted.
+After a failure, a watch continues from the last revision that it has received, *including that revision*, and ignores
+the repeated events. From the *next* revision, it could miss deletions: a compaction removes those at the compact
+revision, and a watch that begins there gets no error. One that begins a revision earlier does.
 """
 
 from __future__ import annotations
@@ -155,20 +152,13 @@ class WatchCursor:
     """
 
     def __init__(self, request: rpc_pb2.WatchCreateRequest, *, progress: bool) -> None:
-        """Args:
-        request: the request that `watch_request` has created.
-        progress: return batches without events when the server reports progress.
-        """
+        """`request` comes from `watch_request`. With `progress`, reports of progress become empty batches."""
         self._request = request
         self._first = request.start_revision
-        """The first revision whose events the caller has requested. If a server sends events of earlier revisions, the
-        client drops them.
-        """
+        """First revision that the caller has requested. Events of earlier revisions are dropped."""
         self._progress = progress
         self._arrived: list[WatchEvent] = []
-        """A server can split a response into several fragments. Until the last fragment has arrived, `_arrived`
-        contains the events of the earlier fragments.
-        """
+        """Events of the earlier fragments of a response, until the last fragment has arrived."""
         self.revision = 0
         self.is_created = False
 
@@ -189,9 +179,7 @@ class WatchCursor:
         return repr(key) if not end else f"{key!r} to {'the end' if end == WHOLE_END else repr(end)}"
 
     def begin(self, revision: int) -> None:
-        """Set the revision at which the watch begins, if the caller has not chosen one. `revision` was the store's
-        revision when the watch was created.
-        """
+        """Begin after `revision`, the store's when the watch was created, unless the caller has chosen a start."""
         if not self.knows_beginning:
             self.revision = revision
 
@@ -228,9 +216,7 @@ class WatchCursor:
         return revision > self.revision and revision >= self._first
 
     def _batches(self) -> list[WatchBatch]:
-        """Combine the received events into one batch for each revision. Servers do not split a revision over two
-        responses.
-        """
+        """Group the received events by revision. Servers do not split a revision over two responses."""
         events, self._arrived = self._arrived, []
         by_revision = groupby(events, key=lambda event: event.item.mod_revision)
         batches = [WatchBatch(revision, tuple(same)) for revision, same in by_revision]

@@ -1,11 +1,8 @@
-"""The connection for all watches of a client. The client switches to the next endpoint when an endpoint fails.
+"""The connection for all watches of a client. It is their own, so that they can change endpoints without disturbing
+calls.
 
-Watches and other calls use separate connections. If the watches switch to another endpoint, the other calls of the
-client therefore continue undisturbed.
-
-HTTP/2 pings need at least eight seconds to detect a server that does not respond. If a server sends nothing to its
-watches for a second, the client therefore asks for the server's status. If the server does not answer the request for
-its status, the client uses another server.
+HTTP/2 pings need at least eight seconds to detect a silent server. A server that sends nothing to its watches for a
+second is therefore asked for its status, and left if it does not answer.
 """
 
 from __future__ import annotations
@@ -23,9 +20,7 @@ from raftkv.errors import Code, Outcome
 from raftkv.pb import paths
 
 REQUIRE_LEADER: Final = (("hasleader", "true"),)
-"""A server that has no leader ends a stream that was opened with this header. The watches then continue at another
-server.
-"""
+"""With this header, a server without a leader ends the stream, and its watches continue at another server."""
 FINAL: Final = frozenset(
     {Code.UNIMPLEMENTED, Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT, Code.RESOURCE_EXHAUSTED}
 )
@@ -70,11 +65,7 @@ class WatchPool:
             return await self._connected()
 
     async def stream(self, *, is_shared: bool = True) -> WatchStream:
-        """Return a stream for a new watch. The caller must add the watch to this stream before it awaits anything else.
-
-        Args:
-            is_shared: whether other watches may use the stream. With `is_shared=False`, the watch gets a new stream of
-                its own.
+        """Return a stream for a new watch, which must be added before the next `await`. Unless `is_shared`, it is new.
 
         Raises:
             RequestError: all servers reject watches of this client.
@@ -135,9 +126,7 @@ class WatchPool:
             stream.abandon("does not answer")
 
     def add(self, watch: OpenWatch) -> None:
-        """Register a watch. The pool checks whether the servers of its watches still respond. `close` ends all
-        registered watches.
-        """
+        """Register a watch, so that its server is checked, and `close` ends it."""
         self._watches.add(watch)
         if self._looking is None:
             self._looking = asyncio.get_running_loop().create_task(self._look_for_life())
@@ -159,9 +148,7 @@ class WatchPool:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
 
     async def _ask(self, connection: Connection) -> None:
-        """Request the server's status, to check whether the server responds. Even a response with an error shows that
-        the server responds.
-        """
+        """Check that a server responds, by asking for its status. Even an error counts."""
         connection.unary_calls_in_flight += 1
         try:
             await connection.call_unary(STATUS, b"", LIFE_S)

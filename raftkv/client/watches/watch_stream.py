@@ -39,16 +39,13 @@ class Watcher(Protocol):
         """A response has arrived."""
 
     def parted(self, end: End | None) -> None:
-        """The stream calls this method when it no longer sends events to the watch. If the whole stream has ended,
-        `end` contains the reason. If only this watch has left the stream, `end` is None. A watch leaves its stream when
-        it is paused, or when it needs a separate stream.
+        """The stream no longer serves this watch. `end` says why it has ended, and is None if only the watch has left,
+        because it is paused or needs a stream of its own.
         """
 
 
 class Place:
-    """Connects one watch to the stream that delivers the events of this watch. A watch that changes to another stream
-    gets a new `Place` object.
-    """
+    """One watch on one stream. A watch that moves to another stream gets a new place."""
 
     __slots__ = ("_stream", "is_left", "is_pausing", "watch_id", "watcher")
 
@@ -61,9 +58,7 @@ class Place:
         self.is_pausing = False
 
     def pause(self) -> None:
-        """Cancel the watch at the server. The watch still receives the responses that the server has already sent. A
-        paused watch continues only after it was added to a stream again.
-        """
+        """Cancel the watch at the server. It receives what was already sent, and must be added again to continue."""
         if not self.is_pausing and self.watch_id is not None:
             self.is_pausing = True
             self._stream.cancel(self.watch_id)
@@ -110,9 +105,7 @@ class WatchStream:
         self._asking: set[Place] = set()
         """Watches that wait for the response to the last progress request."""
         self._asking_next: set[Place] = set()
-        """Watches that asked for progress after the last progress request was sent. These watches need another progress
-        request, because the response to the last request might be too old for them.
-        """
+        """Watches that asked after the last progress request was sent. Its response might be too old for them."""
         self._progress_timer: asyncio.TimerHandle | None = None
         call.listen(self._receive, self._finish, lambda: None)
 
@@ -154,9 +147,7 @@ class WatchStream:
         self._finish(End(Code.UNAVAILABLE, why))
 
     def _ask_for_progress(self) -> None:
-        """Send one progress request on behalf of all watches that wait for progress. Only one progress request is in
-        flight at a time, so a response is never older than its request.
-        """
+        """Send one progress request for all waiting watches. With only one in flight, no response is too old."""
         self._stop_progress_timer()
         self._asking, self._asking_next = self._asking | self._asking_next, set()
         if self._asking:
@@ -221,9 +212,7 @@ class WatchStream:
             place.watcher.heard(response)
 
     def _finish(self, end: End | None) -> None:
-        """End all watches, because the call has ended. `end` is None if the client itself has ended the call, because
-        the stream had no watches left.
-        """
+        """End the call and its watches. `end` is None if the client ends it, because no watch is left."""
         if not self.is_open:
             return
         self.is_open = False

@@ -1,8 +1,6 @@
-"""A task that receives the events of a watch. After a failure, the task continues at another server. The task stores
-the events in a buffer of limited size.
+"""A task that receives the events of a watch into a bounded buffer, and continues at another server after a failure.
 
-The task has no reference to the object that reads the buffer (`watching.py`), so that this object can be
-garbage-collected.
+It has no reference to the buffer's reader (`watching.py`), which can therefore be garbage-collected.
 """
 
 from __future__ import annotations
@@ -22,9 +20,7 @@ from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
 
 BUFFER_BYTES_MAX: Final = 10_000_000
-"""If the buffer of a watch reaches this size, the watch pauses until half of the buffer is free. The buffer can exceed
-this size, because the server might already have sent further responses before the watch pauses.
-"""
+"""At this size, a watch pauses until half of its buffer is free. Responses already sent can exceed it."""
 EVENT_BYTES: Final = 1_000
 """Estimated memory of an event, in addition to its key and values."""
 _RETRY_FIRST_S: Final = 0.02
@@ -42,9 +38,7 @@ class WatchBuffer:
         return len(self._batches)
 
     def append(self, batch: WatchBatch) -> None:
-        """Add a batch, even if the buffer is full. The caller must then check `is_full`, and pause the watch if the
-        buffer is full.
-        """
+        """Add a batch, even to a full buffer. The caller then pauses the watch if `is_full`."""
         size = EVENT_BYTES + sum(_size_of(event) for event in batch)
         self._batches.append((batch, size))
         self._bytes += size
@@ -82,10 +76,9 @@ class WatchTask:
     ) -> None:
         """Args:
         cursor: position of the watch, which this task updates.
-        buffer: an empty buffer, or the buffer of an earlier task with the same cursor.
-        made_at: response to a read, which contains the revision at which the watch was created. The watch begins after
-            this revision. If `made_at` is None, the watch begins at the position of `cursor`. If `cursor` has no
-            position either, the watch begins at the revision at which a server accepts the watch.
+        buffer: an empty buffer, or that of an earlier task with the same cursor.
+        made_at: response to a read, after whose revision the watch begins. Without it, the watch begins at `cursor`
+            or, if that has no position, when a server accepts it.
         """
         self.cursor = cursor
         self.buffer = buffer
@@ -102,9 +95,7 @@ class WatchTask:
         self._place: Place | None = None
         """The watch on the current server's stream."""
         self._left: asyncio.Future[End | RequestError | None]
-        """A future that is completed when the current stream no longer serves the watch. The result is the reason why
-        the stream or the watch has ended, or None if the watch was paused or needs a stream of its own.
-        """
+        """Completed when the current stream no longer serves the watch: with the reason, or as in `parted`."""
 
     @property
     def why(self) -> str:
@@ -166,11 +157,7 @@ class WatchTask:
             raise
 
     async def _follow_servers(self, pool: WatchPool) -> None:
-        """Receive the events of the watch from one server after the other, until the watch ends.
-
-        Raises:
-            RequestError: all servers reject the watch.
-        """
+        """Receive events from one server after the other, until the watch ends or all servers reject it."""
         pause_s = _RETRY_FIRST_S
         while True:
             self.trouble = ""
@@ -186,21 +173,14 @@ class WatchTask:
                 pause_s = min(2 * pause_s, _RETRY_MAX_S)
 
     async def _find_beginning(self) -> None:
-        """Begin the watch after the revision that the store had when the watch was created. If no server returns this
-        revision, the watch begins when a server accepts the watch.
-        """
+        """Begin after the store's revision at the watch's creation; if unknown, when a server accepts the watch."""
         if self._made_at is not None:
             with contextlib.suppress(RequestError):
                 self.cursor.begin((await self._made_at).header.revision)
             self._made_at = None
 
     async def _follow(self, stream: WatchStream) -> bool:
-        """Receive events from a server until the stream ends or the buffer is full. Returns whether the server has
-        accepted the watch.
-
-        Raises:
-            RequestError: the watch was rejected or ended, and other servers would do the same.
-        """
+        """Receive events until the stream ends or the buffer is full. Returns whether the server accepted the watch."""
         self._left = asyncio.get_running_loop().create_future()
         place = self._place = stream.add(self, self.cursor.request())
         if self._is_owed_progress:
@@ -225,9 +205,7 @@ class WatchTask:
     # Called by the stream ---------------------------------------------------------------------------------------------
 
     def heard(self, response: rpc_pb2.WatchResponse) -> None:
-        """Process a response. If the response ends the watch on this stream, remove the watch from the stream. If the
-        buffer is full, pause the watch.
-        """
+        """Process a response. Leave the stream if it ends the watch, and pause if the buffer is full."""
         try:
             batches = self.cursor.take(response)
         except RequestError as error:
@@ -242,10 +220,7 @@ class WatchTask:
             self._place.pause()
 
     def parted(self, end: End | None) -> None:
-        """The stream calls this method when it no longer sends events to the watch. If the whole stream has ended,
-        `end` contains the reason. If only this watch has left the stream, `end` is None. A watch leaves its stream when
-        it is paused, or when it needs a separate stream.
-        """
+        """See `Watcher.parted`."""
         self._leave(end)
 
     def _leave(self, why: End | RequestError | None) -> None:

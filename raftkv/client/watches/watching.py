@@ -130,9 +130,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         return [self._pop() for _ in range(len(self._task.buffer))]
 
     async def request_progress(self) -> None:
-        """Request the current revision of the server. If the watch was created with `progress=True`, `next` returns the
-        server's response to this request as a batch without events.
-        """
+        """Request the server's current revision. With `progress=True`, `next` returns it as an empty batch."""
         if not self._task.has_begun and not self._closed:
             await self.start()
         self._task.request_progress()
@@ -178,9 +176,9 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
 
 
 class Watch(Feed[WatchBatch]):
-    """A watch. Create it with `Client.watch`. Only one thread may use this object at a time, but any thread may call
-    `close`. The object uses an `AsyncWatch` on the client's event loop. After a fork, the watch continues on the new
-    event loop with a new `AsyncWatch`.
+    """A watch. Create it with `Client.watch`. Only one thread may use it at a time, but any thread may call `close`.
+
+    It uses an `AsyncWatch` on the client's event loop, and a new one after a fork.
     """
 
     client: object = None
@@ -200,9 +198,7 @@ class Watch(Feed[WatchBatch]):
                 runner.run_anew(self._see_beginning)
 
     async def _see_beginning(self, engine: Engine) -> None:
-        """Request the store's current revision now, so that the watch begins after this revision, even if its `with`
-        block begins much later. The client waits at most `BEGINNING_S` until a server has reported this revision.
-        """
+        """Fix the beginning now, within `BEGINNING_S`, because the `with` block might begin much later."""
         self._cursor.begin(await engine.perform(calls.revision(self._cursor.key), min(self._timeout, BEGINNING_S)))
 
     @property
