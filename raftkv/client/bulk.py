@@ -74,7 +74,7 @@ def chunks(rows: Rows, lease: SupportsIndex) -> Iterator[Chunk]:
 
 
 def _about(key: object) -> str:
-    return f"this is about the row {key!r}"
+    return f"the failed row is {key!r}"
 
 
 class Window:

@@ -59,7 +59,7 @@ class Increment:
         """Report a timeout, unless the transaction has nearly the same deadline: its error is more specific."""
         is_told = bool(self.sent_until) and self.sent_until - self.until < SAME_TIME_S
         if not self.counted.done() and not is_told:
-            self.counted.set_exception(too_late("others who count on this key had no answer yet", self.outcome))
+            self.counted.set_exception(too_late("earlier increments of this key had no answer yet", self.outcome))
 
 
 class Counters:
@@ -207,4 +207,4 @@ def number_in(known: KeyValue | None) -> int:
     try:
         return int(known.value)
     except ValueError:
-        raise ConfigError(f"the value of {known.key!r} is no whole number: {known.value[:40]!r}") from None
+        raise ConfigError(f"the value of {known.key!r} is not a whole number: {known.value[:40]!r}") from None

@@ -52,7 +52,7 @@ class SnapshotFile:
         if self.size % BLOCK_BYTES != DIGEST_BYTES:
             raise DataLoss(f"sha256 checksum not found [bytes: {self.size}]")
         if self._digest.digest() != self._tail:
-            raise DataLoss("the snapshot was damaged on its way: its digest is another")
+            raise DataLoss("the snapshot was damaged in transit: its SHA-256 digest does not match")
         return self.size
 
 

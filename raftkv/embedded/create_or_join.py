@@ -120,7 +120,7 @@ async def cluster_to_join(
                 return tuple(members)
             if founder not in others and not silent:
                 return ()
-            waits_for(f"waits for {silent or f'{founder} to found the cluster'}")
+            waits_for(f"waits for {silent or f'{founder} to create the cluster'}")
             await asyncio.sleep(ASK_AGAIN_S)
 
 

@@ -215,7 +215,9 @@ class _Member:
                     self._attendance.tell("ready", name=self._config.name, version=__version__)
                     return
                 why = await why_alone(self._config, self._others, node.cluster_id)
-                self._attendance.tell("starting", text=f"waits for other hosts: {why or f'{voters} of {needed} vote'}")
+                self._attendance.tell(
+                    "starting", text=f"waits for other hosts: {why or f'{voters} of {needed} are voters'}"
+                )
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def _publish_address(self, node: Node) -> None:
@@ -234,7 +236,7 @@ class _Member:
                 with suppress(RequestError):
                     async with client_to_join(self._config, join) as client:
                         await client.update_member(node.raft.node_id, *urls)
-                        log.info("the cluster knows this member at %s now", ", ".join(urls))
+                        log.info("updated the peer URLs of this member to %s", ", ".join(urls))
                         self._address_trouble = ""
                         break
             await asyncio.sleep(PUBLISH_AGAIN_S)

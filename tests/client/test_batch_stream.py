@@ -124,7 +124,7 @@ async def test_a_malformed_batch_response_fails_only_its_batch(store: FakeStore)
 
     assert isinstance(bad, raftkv.RequestError)
     assert (bad.code, bad.outcome) == (Code.INTERNAL, Outcome.UNKNOWN)
-    assert "sent bytes that are no answer" in bad.message
+    assert "sent a malformed response" in bad.message
     assert isinstance(good, raftkv.PutResult)
     assert store.streams == 1
 
@@ -359,7 +359,7 @@ async def test_a_malformed_frame_of_the_server_ends_the_stream() -> None:
         assert not stream.is_open
 
     assert (failure.code, failure.outcome) == (Code.INTERNAL, Outcome.UNKNOWN)
-    assert "sent bytes that are no answer" in failure.message
+    assert "sent a malformed response" in failure.message
 
 
 async def test_an_idle_batch_stream_is_closed_cleanly() -> None:

@@ -79,15 +79,15 @@ async def test_put_many_names_the_row_that_is_invalid(endpoint: str, name: str) 
     rows = {f"{name}/{number}": "v" for number in range(9)} | {f"{name}/large": "v" * (9 << 20)}
     with raftkv.connect(endpoint) as threaded, pytest.raises(raftkv.RequestError) as raised:
         await asyncio.to_thread(threaded.put_many, rows)
-    assert raised.value.__notes__ == [f"this is about the row {f'{name}/large'.encode()}", "9 rows were stored"]
+    assert raised.value.__notes__ == [f"the failed row is {f'{name}/large'.encode()}", "9 rows were stored"]
 
     async with raftkv.aio.connect(endpoint) as kv:
         with pytest.raises(raftkv.RequestError) as raised:
             await kv.put_many(rows)
-        assert raised.value.__notes__ == [f"this is about the row {f'{name}/large'.encode()}", "9 rows were stored"]
+        assert raised.value.__notes__ == [f"the failed row is {f'{name}/large'.encode()}", "9 rows were stored"]
         with pytest.raises(TypeError) as wrong:
             await kv.put_many([("nothing", None)])  # type: ignore[list-item]
-        assert wrong.value.__notes__ == ["this is about the row 'nothing'", "0 rows were stored"]
+        assert wrong.value.__notes__ == ["the failed row is 'nothing'", "0 rows were stored"]
 
 
 async def test_put_many_finishes_its_writes_when_the_iterator_raises(endpoint: str, name: str) -> None:
@@ -137,7 +137,7 @@ async def test_simultaneous_increments_of_clients_are_all_counted(endpoint: str,
 
 def test_incrementing_a_value_that_is_no_number_is_refused(kv: raftkv.Client, name: str) -> None:
     kv.put(name, "many")
-    with pytest.raises(raftkv.ConfigError, match="no whole number: b'many'"):
+    with pytest.raises(raftkv.ConfigError, match="not a whole number: b'many'"):
         kv.increment(name)
 
 

@@ -125,7 +125,7 @@ async def test_an_increment_must_be_a_whole_number(store: FakeStore, by: int) ->
 
 def test_a_counter_works_again_after_its_value_was_corrected(kv: raftkv.Client) -> None:
     kv.put("pieces", "3 pieces")
-    with pytest.raises(raftkv.ConfigError, match="no whole number"):
+    with pytest.raises(raftkv.ConfigError, match="not a whole number"):
         kv.increment("pieces")
 
     kv.put("pieces", 3)

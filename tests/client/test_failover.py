@@ -175,7 +175,7 @@ async def test_a_cluster_without_a_leader_is_not_reported_as_unreachable(store: 
     async with raftkv.aio.connect(store.address) as kv:
         await kv.get("k")
         store.on_command = lambda command: failure(14, "etcdserver: no leader", not_applied=True)
-        error = await too_late_with("no server could do it", lambda: kv.put("k", "v", timeout=0.5))
+        error = await too_late_with("no server could execute it", lambda: kv.put("k", "v", timeout=0.5))
 
     assert "etcdserver: no leader" in error.message
     assert type(error) is raftkv.Unserved

@@ -73,7 +73,7 @@ def test_the_owner_of_a_lease_is_notified_when_it_is_revoked(endpoint: str) -> N
 
         assert lease.lost.wait(WAIT_S)
         assert told.get(timeout=WAIT_S) is lease
-        with pytest.raises(raftkv.LeaseLost, match="the server says"):
+        with pytest.raises(raftkv.LeaseLost, match="the server reports"):
             lease.require()
         with pytest.raises(raftkv.LeaseLost) as refused:
             kv.put("late", "", lease=lease)

@@ -253,7 +253,7 @@ def test_a_client_passed_to_another_process_connects_anew(node: str, tmp_path: P
 def test_locks_and_watches_cannot_be_passed_to_another_process() -> None:
     with raftkv.connect("127.0.0.1:1") as kv:
         for one in (kv.lock("n"), kv.election("n"), kv.watch("k", revision=1)):
-            with pytest.raises(TypeError, match="belongs to this process: give the client"):
+            with pytest.raises(TypeError, match="belongs to this process: pass the client"):
                 pickle.dumps(one)
         again = pickle.loads(pickle.dumps(kv))
         assert again.endpoints == kv.endpoints
@@ -275,7 +275,7 @@ def test_a_client_first_used_during_interpreter_shutdown_raises_an_error(monkeyp
     with raftkv.connect("127.0.0.1:1") as kv:
         monkeypatch.setattr(threading.Thread, "start", start)
         for _ in range(2):
-            with pytest.raises(raftkv.Cancelled, match="the client cannot begin: can't create new thread"):
+            with pytest.raises(raftkv.Cancelled, match="the client cannot start: can't create new thread"):
                 kv.get("k")
 
 

@@ -438,7 +438,7 @@ def test_a_client_without_a_file_for_its_event_loop_raises_an_error() -> None:
         [sys.executable, "-c", WITHOUT_FILES], capture_output=True, text=True, timeout=WAIT_S, check=False
     )
 
-    assert done.stdout == "the client cannot begin: [Errno 24] Too many open files\n" * 2, done.stderr
+    assert done.stdout == "the client cannot start: [Errno 24] Too many open files\n" * 2, done.stderr
 
 
 def test_a_call_is_not_repeated_forever_if_no_thread_can_start(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -452,5 +452,5 @@ def test_a_call_is_not_repeated_forever_if_no_thread_can_start(monkeypatch: pyte
 
     with raftkv.connect("127.0.0.1:1") as kv:
         monkeypatch.setattr(threading.Thread, "start", start)
-        with pytest.raises(raftkv.Cancelled, match="the client cannot begin: can't start new thread"):
+        with pytest.raises(raftkv.Cancelled, match="the client cannot start: can't start new thread"):
             kv.increment("k")

@@ -167,7 +167,7 @@ def test_acquire_returns_the_same_as_threading_lock(kv: raftkv.Client, name: str
 
     assert other.acquire(blocking=False) is True
     other.release()
-    with pytest.raises(raftkv.ConfigError, match="timeout is for who waits"):
+    with pytest.raises(raftkv.ConfigError, match="timeout cannot be combined"):
         other.acquire(blocking=False, timeout=1)
 
 
@@ -207,7 +207,7 @@ async def test_acquire_ends_at_its_timeout_although_no_server_answers() -> None:
     loop = asyncio.get_running_loop()
     began = loop.time()
     for waiting in (lambda: lock.acquire(True, 0.1), lambda: lock.acquire(timeout=0.1)):
-        with pytest.raises(raftkv.Unreachable, match="nobody said whether it is free"):
+        with pytest.raises(raftkv.Unreachable, match="no server answered"):
             await waiting()
     assert loop.time() - began < WAIT_S
     queue.gate.set()

@@ -157,7 +157,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
                 raise
         del limit  # As in `AsyncWatch.next`, delete `limit` so that no reference cycle remains.
         if is_late:
-            raise not_in_time("no news of a leader", timeout)
+            raise not_in_time("no new leader or value", timeout)
         item = self._pending.popleft()
         self._given = (item.key, item.mod_revision)
         return item

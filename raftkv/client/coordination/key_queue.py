@@ -111,7 +111,7 @@ class KeyQueue:
         # a later value.
         done = await self._home.usable().perform(calls.txn(request), self._timeout)
         if not done.succeeded:
-            raise LeaseLost(f"the key {place.key!r} is gone: somebody else may have the first place")
+            raise LeaseLost(f"the key {place.key!r} is gone: another client might be the owner now")
 
     async def is_first(self, place: QueueEntry) -> bool:
         """Return whether no other member is before this one. Only `turn` checks that its key still exists."""

@@ -316,7 +316,7 @@ class AsyncLease:
         if ttl > 0:
             validity.renewed(ttl, sent_at=sent_at)
         else:
-            validity.end("it expired or was revoked, the server says", is_lost=True)
+            validity.end("the server reports that it expired or was revoked", is_lost=True)
 
     async def _revoke(self, timeout: float) -> None:
         """Revoke the lease. If no server answers, keep trying in the background until it has expired."""

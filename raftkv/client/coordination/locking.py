@@ -18,7 +18,7 @@ from raftkv.client.threads.forwarding import forwarded, on_loop
 from raftkv.client.threads.runner import Runner
 from raftkv.errors import ConfigError, DeadlineExceeded, Outcome
 
-NO_ANSWER: Final = "nobody said whether the lock is free"
+NO_ANSWER: Final = "no server answered the request for the lock"
 
 
 class AsyncLock(AsyncQueueMember):
@@ -56,7 +56,7 @@ class AsyncLock(AsyncQueueMember):
         if self.is_in_hands_of(caller):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
         if blocking is False and timeout is not None:
-            raise ConfigError("timeout is for who waits: acquire(blocking=False) does not")
+            raise ConfigError("timeout cannot be combined with blocking=False")
         wait = self._wait if timeout is None else _checked(None if blocking and timeout == -1 else timeout)
         what = f"the lock {self.name!r} was not free"
         if blocking is False or wait == 0:

@@ -63,7 +63,7 @@ class Ownership:
             LeaseLost: the ownership is not valid. The error text says why the lock or election was lost.
         """
         if self._end is not None:
-            raise LeaseLost(f"{self.place.key!r} is not ours any more: {self._end}")
+            raise LeaseLost(f"{self.place.key!r} is no longer held: {self._end}")
         self._lease.require()
 
     def begin(self) -> None:

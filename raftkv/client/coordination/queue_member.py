@@ -29,7 +29,7 @@ from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.transaction import Condition
 from raftkv.errors import Cancelled, DeadlineExceeded, LeaseLost, Outcome, RequestError, Unavailable, Unreachable
 
-NO_ANSWER: Final = "nobody said whether it is free"
+NO_ANSWER: Final = "no server answered"
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +200,7 @@ class AsyncQueueMember:
                 raise
             was_there = True
         if not is_quiet and not was_there:
-            lost = lost or LeaseLost(f"{self.key!r} was deleted while it was ours")
+            lost = lost or LeaseLost(f"{self.key!r} was deleted while it was held")
         if not is_quiet and lost is not None:
             raise lost
 
@@ -285,7 +285,7 @@ class AsyncQueueMember:
 
     def _was_lost(self) -> None:
         if self._lends is None and not self._lease.validity.is_over:
-            self._lease.revoke_soon("the key that it was for was deleted")
+            self._lease.revoke_soon("the key of its lock or election was deleted")
         if self._on_lost is not None:
             self._on_lost(self)
 

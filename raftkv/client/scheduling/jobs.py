@@ -93,7 +93,7 @@ class TakenJob:
             (found,) = result.responses
             if isinstance(found, RangeResult) and found.first is not None and self._job.claim.is_same(found.first):
                 raise too_small(self)
-            raise LeaseLost(f"{self!r} is not ours any more: nothing was written")
+            raise LeaseLost(f"{self!r} no longer belongs to this worker: nothing was written")
         self._is_over = True
 
     async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: float | None = None) -> None:

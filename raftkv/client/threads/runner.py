@@ -331,7 +331,7 @@ class Runner:
                     # The error text is usually "can't create new thread at interpreter shutdown" or "Too many open
                     # files".
                     self._cannot_begin = True
-                    raise Cancelled(f"the client cannot begin: {error}", outcome=Outcome.NOT_APPLIED) from error
+                    raise Cancelled(f"the client cannot start: {error}", outcome=Outcome.NOT_APPLIED) from error
                 raise
             if self.is_closed:  # Python's garbage collection has closed the client meanwhile.
                 self._end()

@@ -234,7 +234,9 @@ class Engine:
                 self._reconnect(connection)
                 break
             if head.in_doubt and connection.batches is False:
-                queue.pop().fail(Unavailable(f"{connection.address} knows no sessions", outcome=Outcome.UNKNOWN))
+                queue.pop().fail(
+                    Unavailable(f"{connection.address} does not support sessions", outcome=Outcome.UNKNOWN)
+                )
             elif head.alone or connection.batches is False:
                 if connection.unary_calls_in_flight >= limits.unary_flights_max:
                     break
@@ -403,7 +405,7 @@ class Engine:
 
     def _failure_in(self, answer: store_pb2.Answer, result: str | None) -> Failure:
         if result != "failure":
-            return Failure(Code.INTERNAL, f"the answer is a {result}, of another operation", Outcome.UNKNOWN)
+            return Failure(Code.INTERNAL, f"the response is of the wrong type: {result}", Outcome.UNKNOWN)
         return failure_in_answer(answer.failure)
 
     def _call_failed(self, call: InFlightCall, failure: Failure) -> None:
@@ -511,7 +513,7 @@ class Engine:
             if operation.in_doubt:
                 what = "it was sent and had no answer"
             elif operation.was_sent:
-                what, kind = "no server could do it", Unserved
+                what, kind = "no server could execute it", Unserved
             if not self._is_reachable:
                 why, kind = self._pool.trouble, Unreachable
             why = self._trouble or operation.trouble or why

@@ -140,7 +140,7 @@ def failure_in_answer(failure: store_pb2.Failure) -> Failure:
 
 def unreadable(address: str, error: DecodeError) -> Failure:
     """Interpret an invalid response."""
-    return Failure(Code.INTERNAL, f"{address} sent bytes that are no answer: {error}", Outcome.UNKNOWN)
+    return Failure(Code.INTERNAL, f"{address} sent a malformed response: {error}", Outcome.UNKNOWN)
 
 
 def too_late(

@@ -88,7 +88,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
         state = self._followed
         while True:
             if self._closed:
-                raise Cancelled("it is closed")
+                raise Cancelled("the follow is closed")
             try:
                 revision, items = await self._client.sender.run(
                     lambda engine: self._reading.wait(engine, state.read_at, timeout), is_repeatable=True

@@ -123,7 +123,7 @@ def watch_request(
     if key is None and prefix is None:
         raise ConfigError("watch needs a key or a prefix")
     if whole("revision", revision) < 0:
-        raise ConfigError(f"revision is {revision}; it must be 0 (from now on) or the first revision to hear of")
+        raise ConfigError(f"revision is {revision}; it must be 0 (from now on) or the first revision to receive")
     if only is not None and only not in _FILTERS:
         raise ConfigError(f"only is {only!r}; allowed: put, delete, or None for both")
     if key is not None and prefix is None and end is None:
