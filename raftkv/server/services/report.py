@@ -6,11 +6,16 @@ includes data from the store only if the state machine responds at once.
 
 from __future__ import annotations
 
+import asyncio
+import math
 import time
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import Final
 
 from raftkv.config import ServerConfig
 from raftkv.durations import Durations
+from raftkv.errors import RaftkvError
 from raftkv.node import Node
 from raftkv.node.membership.spares import Exchange
 from raftkv.node.membership.voter_watch import VoterWatch
@@ -22,7 +27,6 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
 from raftkv.server.certificate_dates import CertificateDates
-from raftkv.server.history_share import HistoryShare
 from raftkv.server.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
@@ -31,6 +35,11 @@ from raftkv.state.machine import StateMachine
 from raftkv.storage.set_aside import list_set_aside
 from raftkv.transport import PeerTransport
 from raftkv.version import __version__
+
+ESTIMATE_WAIT_S: Final = 0.2
+"""Time limit for the share of history, so that a hanging state machine does not delay the report."""
+ESTIMATE_KEPT_S: Final = 600.0
+ESTIMATE_GROWTH: Final = 1.1
 
 
 class ReportService:
@@ -213,3 +222,28 @@ class ReportService:
         return report_pb2.Drill(
             at=found.at, passed=found.passed, passed_at=found.passed_at, outage=found.outage_s, summary=found.summary
         )
+
+
+class HistoryShare:
+    """Estimates the share of old versions in the database, again after a compaction, some growth or some time."""
+
+    def __init__(self, node: Node, machine: StateMachine) -> None:
+        self._node = node
+        self._machine = machine
+        self._estimated_at = -math.inf
+        self._compact_revision = 0
+        self._bytes = 0
+        self._share = 0.0
+
+    async def look(self) -> float:
+        """Return the share of old versions in the size of all values; the last estimate if the state machine is busy."""
+        now, compact_revision, size = time.monotonic(), self._machine.compact_revision, self._machine.bytes_in_use
+        is_old = now - self._estimated_at > ESTIMATE_KEPT_S
+        if is_old or compact_revision != self._compact_revision or size > ESTIMATE_GROWTH * self._bytes:
+            with suppress(RaftkvError):
+                estimate = await self._node.read_local(
+                    lambda machine: machine.prepare_history_share(), timeout_s=ESTIMATE_WAIT_S
+                )
+                self._share = await asyncio.to_thread(estimate)
+                self._estimated_at, self._compact_revision, self._bytes = now, compact_revision, size
+        return self._share
