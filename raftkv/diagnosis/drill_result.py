@@ -1,4 +1,4 @@
-"""The result of the last drill, which `raftkv drill` stores under one key, for every node and the page.
+"""The result of the last drill. `raftkv drill` stores it under one key, where nodes and the status page read it.
 
 Any client with permission can write this key, so readers accept the valid parts of its value and ignore the rest.
 """

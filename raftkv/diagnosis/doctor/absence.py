@@ -10,7 +10,7 @@ from raftkv.diagnosis.doctor.lineage import lineage_remedy
 from raftkv.diagnosis.doctor.spares import is_replaced, next_change
 
 NOT_YET: Final = "not connected yet"
-"""The trouble that a member reports for a peer that has not connected yet. Only that peer knows the reason."""
+"""The `trouble` of a link to a peer that has not connected yet. It gives no reason, so the doctor ignores it."""
 START_NEW: Final = "with an empty data directory and --initial-cluster-state existing"
 
 

@@ -73,7 +73,7 @@ class Cluster:
         serving: voters that follow the leader and lack few entries. A voter that sent no report is included if other
             members receive its messages.
         successors: voters that could lead half of the voters, because they can reach the tie-breaker record.
-        replaced: how members lost their votes while they were gone, by name; see `spares.replacements`.
+        replaced: for each absent member that was demoted, by name, a description; see `spares.replacements`.
     """
 
     members: tuple[Member, ...]
@@ -157,7 +157,7 @@ def _could_ask(report: NodeReport) -> bool:
 
 
 def assembled(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Cluster:
-    """Create the state of the cluster, based on the member with the highest applied index.
+    """Combine the reports into a `Cluster`. The member list comes from the report with the highest applied index.
 
     Args:
         answers: reports of different members, at least one.
@@ -217,7 +217,9 @@ def _serves(member: Member, leader: NodeId) -> bool:
 
 
 def _is_heard(node: NodeId, leader: NodeId, reports: Sequence[NodeReport]) -> bool:
-    """Return whether the leader receives messages from `node`, or, if it has sent no report, any member does."""
+    """Return whether the leader receives messages from `node`. Without a report from the leader, return whether any
+    member receives them.
+    """
     leading = [report for report in reports if report.header.member_id == leader]
     for report in leading or reports:
         silent_s = SILENT_TIMEOUTS * report.settings.election_timeout

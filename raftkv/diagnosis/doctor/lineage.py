@@ -1,4 +1,6 @@
-"""Finds members whose data the others refuse, and an only voter that cannot confirm its data (`raftkv.lineage`)."""
+"""Finds members whose data the others refuse, and a sole voter that does not become the leader because its data might
+be an older copy. See `raftkv.lineage`.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +34,10 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
-    """Return the advice for a member that is refused, or for any such member. Returns an empty string if there is none.
+    """Return the advice for `node` (None: for any member) if its data is refused or in doubt, or else an empty string.
 
-    This advice replaces that for a missing member, which could have writes that all other members lack.
+    It takes precedence over the usual advice to replace a missing member, because that member could have writes that
+    all others lack.
     """
     mends = [_mend(cluster, *found) for found in _refusals(cluster) if node in (None, found[1].member)]
     mends += [_held_mend(report) for report in _held(cluster) if node in (None, report.header.member_id)]
@@ -42,8 +45,8 @@ def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
 
 
 def _refusals(cluster: Cluster) -> list[tuple[NodeReport, Refusal]]:
-    """Return one refusal for each refused member, preferably by the leader. Of two members that refuse each other, only
-    one counts as refused.
+    """Return one refusal for each refused member, preferably from the leader's report. If two members refuse each
+    other, only one of them counts as refused.
     """
     found: dict[NodeId, tuple[NodeReport, Refusal]] = {}
     for report in sorted(cluster.reports, key=lambda one: one.header.member_id != cluster.leader):

@@ -21,7 +21,7 @@ SYNCS_MIN: Final = 100
 QUOTA_FULL: Final = 0.9
 FREE_SHARE_MIN: Final = 0.05
 FREE_BYTES_MIN: Final = 1 << 30
-"""A large disk needs at least this much free space in bytes, and a small disk needs less."""
+"""The doctor warns if a disk has fewer free bytes than this, and also less than `FREE_SHARE_MIN` of its size."""
 CLOCKS_APART_S: Final = 1.0
 DAY_S: Final = 86_400.0
 CERTIFICATE_S: Final = 14 * DAY_S
@@ -30,7 +30,7 @@ IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 REMOTE: Final = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "smbfs", "ceph", "glusterfs", "lustre", "gpfs", "beegfs", "afs", "9p"}
 )
-"""Network file systems, which LMDB does not support (`lmdb.h`, "Caveats"). In user space, the prefix is `fuse.`."""
+"""Network file systems, which LMDB does not support (`lmdb.h`, "Caveats"). FUSE mounts add the prefix `fuse.`."""
 HISTORY_SHARE_MAX: Final = 0.5
 HISTORY_BYTES_MIN: Final = 10 << 20
 """In a database smaller than this, the doctor ignores old revisions, unless the quota is small, too."""

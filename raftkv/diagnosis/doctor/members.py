@@ -35,7 +35,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _missing(cluster: Cluster) -> Iterator[Finding]:
-    """Report members that do not answer, unless `quorum.py` does so because no other voter may fail."""
+    """Report members that do not answer. If no further voter may fail, `quorum.py` reports the missing voters."""
     for member in cluster.members:
         if member.answer is not None or member.trouble == OLDER or member.is_heard:
             continue
@@ -113,7 +113,9 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
-    """Return the cause of a NOSPACE alarm, and its remedy. Freeing space helps only if a running member needs it."""
+    """Return the cause of a NOSPACE alarm and its remedy: free space if a running member might be near its quota, and
+    otherwise disarm the alarm.
+    """
     name, member = cluster.name_of(node), next((one for one in cluster.members if one.node == node), None)
     is_any_full = any(
         report.storage.database_bytes_in_use >= NOSPACE_ENDS_AT * report.storage.quota_bytes

@@ -38,7 +38,7 @@ class FailureDomain:
 
 
 def shared_fates(cluster: Cluster) -> list[FailureDomain]:
-    """Return the failure domains, except those that are part of one found earlier."""
+    """Return the failure domains. Omit a domain if an earlier one in the list contains all its members."""
     found: list[FailureDomain] = []
     if not cluster.has_quorum:
         return found
@@ -106,7 +106,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _one_more_voter(cluster: Cluster) -> str:
-    """Describe how to add a voter. A cluster adds one member at a time, so an existing learner comes first."""
+    """Describe how to add a voter. If there is a learner, recommend it, because members are added one at a time."""
     learner = next((one for one in cluster.members if not one.is_voter), None)
     if learner is None:
         return f"raftkv member add NAME --learner --peer-urls={cluster.peer_scheme}://HOST:2380"
@@ -147,7 +147,7 @@ def _some_of(names: list[str], count: int) -> str:
 
 
 def _if_lost(cluster: Cluster) -> str:
-    """Describe how to continue without the silent members, from the latest log (Raft paper, 5.4.1)."""
+    """Describe how to force a new cluster from the responding member with the latest log (Raft paper, 5.4.1)."""
     latest = max(cluster.reports, key=lambda report: (report.last_term, report.last_index))
     name = quote(latest.name)
     stop = f"stop {name}" if len(cluster.reports) == 1 else "stop all members"
@@ -217,10 +217,10 @@ def may_stop(cluster: Cluster, member: Member) -> StopVerdict:
 
 
 def _awaited(cluster: Cluster, member: Member) -> Iterator[str]:
-    """Describe what can still happen that lets the others continue without a member, apart from the return of a voter."""
+    """Yield the temporary reasons, other than missing voters, why the others cannot yet continue without `member`."""
     voters, known = cluster.membership.voters, spares_of(cluster)
     has_record = cluster.has_tie_breaker or bool(unused_record(cluster))
-    # Without a number of voters, a learner that has joined or has lost its data asks for its promotion itself.
+    # If the number of voters is not fixed, a new or rebuilt learner requests its own promotion.
     possible_count = min(known.voters or len(cluster.members), len(cluster.members))
     learners = [one.name for one in cluster.members if not one.is_voter]
     if cluster.membership.is_joint:

@@ -65,8 +65,8 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def later_record(cluster: Cluster) -> TieBreaker | None:
-    """Return the tie-breaker's record if it has a later term than the members that answer, so that it admits none of
-    them. Either they were restored from older copies, or a missing member has continued without them.
+    """Return the tie-breaker record if its term is later than that of all responding members, so that none of them may
+    take over. This happens if they were restored from older copies, or if a missing member continued without them.
     """
     readers = [one for one in cluster.reports if one.tie_breaker.read_at and not one.tie_breaker.trouble]
     if not readers or cluster.successors:
@@ -77,8 +77,8 @@ def later_record(cluster: Cluster) -> TieBreaker | None:
 
 
 def _term(cluster: Cluster) -> int:
-    """The latest term of the members that answer. Without a quorum, only their logs count, because failed elections
-    raise a term, too.
+    """Return the latest term of the responding members. Without a quorum, use the terms of their last log entries,
+    because failed elections also raise the current term.
     """
     return max(one.header.raft_term if cluster.has_quorum else one.last_term for one in cluster.reports)
 

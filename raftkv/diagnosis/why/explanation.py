@@ -23,7 +23,9 @@ BEFORE_S = 60.0
 AFTER_S = 3.0
 """Events up to this time after the new leader's election belong to the same failover."""
 STOOD_STILL_S = 0.25
-"""A stall of the leader counts as the cause if it lasted this long, and at least half as long as its silence."""
+"""Minimum duration of a leader's stall that counts as the cause of a failover. The stall must also last at least half
+as long as the time without messages from that leader.
+"""
 
 
 UNHEARD = "it was not heard, and heard others"
@@ -69,8 +71,8 @@ class Cause(Enum):
 
 @dataclass(slots=True)
 class Leadership:
-    """The leadership of one node in one term. `position` is the position in the timeline of the first event that names
-    this leader. `known` has the time at which each node first knew this leader.
+    """The leadership of one node in one term. `position` is the timeline index of the first event that names this
+    leader. `known` maps each node to the time at which it learned of this leader.
     """
 
     term: int
@@ -192,7 +194,9 @@ class _Explanation:
         )
 
     def _leaderless_since(self, events: Sequence[Placed]) -> float:
-        """Return when the last node noticed that there was no leader. One that was cut off noticed much earlier."""
+        """Return when the last node noticed that there was no leader. The first node would be misleading, because a
+        partitioned node can lose its leader long before the failover.
+        """
         since: dict[str, float] = {}
         for event in events:
             if event.kind == "leader":
@@ -250,8 +254,8 @@ class _Explanation:
         return next(filter(None, own), self._members)
 
     def _find_quorum_loss(self) -> Placed | None:
-        """Return the event in which the old leader stepped down because too few nodes responded; None if the others
-        elected a leader without it, because it was then partitioned.
+        """Return the event in which the old leader stepped down because too few nodes responded. Return None if the
+        others could elect a leader without it: in that case it was partitioned, and the cluster kept its quorum.
         """
         steps = [event for event in self._of_old("step-down") if event.get("role") == "leader"]
         loss = next((event for event in steps if event.get("cause") == "no quorum"), None)
@@ -274,7 +278,9 @@ class _Explanation:
         }
 
     def _find_unresponsive(self) -> set[str]:
-        """Return the voters that did not respond when the quorum was lost; none unless the records show them all."""
+        """Return the voters that did not respond when the quorum was lost. The set is empty if the records identify too
+        few of them to explain the loss.
+        """
         loss = self._quorum_loss
         if loss is None:
             return set()
@@ -284,8 +290,8 @@ class _Explanation:
         return found if 2 * len(voters - found) <= len(voters) else set()
 
     def _find_last_loss(self) -> Placed | None:
-        """Return the event that ended the service, in which the old leader lost the last of the missing members; None
-        unless its record shows the loss of each.
+        """Return the event that ended the service: the old leader lost its connection to the last of the members in
+        `_gone`. Return None unless its record shows a lost connection to each of them.
         """
         end = self._won() if self._lost_half else self._quorum_loss
         lost: dict[str, Placed] = {}
@@ -335,7 +341,9 @@ class _Explanation:
         return len(everybody) > 1 and started >= everybody
 
     def _minority(self) -> tuple[str, ...]:
-        """Return the nodes with a record if the other members are a quorum, and so might have elected a leader."""
+        """Return the nodes whose records are available, if the remaining members form a quorum and so might have
+        elected a leader that no record shows.
+        """
         missing = self._members - self._nodes
         has_tie_breaker = any(event.kind == "tie-break" for event in self._until_new)
         # With a tie-breaker, half of the voters are sufficient.
@@ -349,7 +357,7 @@ class _Explanation:
         return tuple(sorted(found)) if all(node in found for node, state in answers if state == "won") else ()
 
     def _is_dead(self) -> bool:
-        """Return whether a record proves that the old leader died, as a restart without a regular stop also does."""
+        """Return whether another node found the old leader dead, or the old leader restarted without a regular stop."""
         starts = [*self._of_old("start"), *(event for event in self._first_words() if event.kind == "start")]
         return any(self._is_loss(event, "dead") and event.get("peer") == self._old for event in self._before) or any(
             (event.get("previous") or {}).get("ended") == "without a stop" for event in starts
@@ -418,7 +426,7 @@ class _Explanation:
         return None if heard_ms is None else float(heard_ms) / 1000
 
     def _unheard(self) -> float:
-        """Return how long the old leader had had no messages from a quorum at the election; 0 if that is unknown."""
+        """Return the time from the old leader's last contact with a quorum until the election; 0 if unknown."""
         for event in [*self._of_old("step-down"), *self._first_words()]:
             if event.kind == "step-down" and event.get("cause") == "no quorum" and self._current:
                 heard_ms = sorted(float(ms) for ms in (event.get("heard_ms") or {}).values() if ms is not None)

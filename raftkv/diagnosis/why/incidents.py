@@ -15,7 +15,9 @@ from raftkv.diagnosis.why.timeline import Placed, Timeline
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Absence:
-    """A time during which a member was down; until now if `back_at` is None. `how`: `died`, `stopped` or `failed`."""
+    """A period during which a member was down. `back_at` is None if it is still down. `how` is `died`, `stopped` or
+    `failed`.
+    """
 
     node: str
     began_at: float
@@ -27,7 +29,7 @@ class Absence:
 
     @property
     def at(self) -> float:
-        """Time that determines the position of an absent member in a report."""
+        """The time by which this absence is sorted in a report."""
         return self.back_at if self.is_end_told and self.back_at is not None else self.began_at
 
 

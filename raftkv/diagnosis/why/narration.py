@@ -146,7 +146,7 @@ def absence(one: Absence) -> str:
 
 
 def story(failover: Failover) -> list[Line]:
-    """Describe the course of a failover. What several nodes have observed forms one line."""
+    """Describe the course of a failover. Observations of the same thing by several nodes are merged into one line."""
     told: set[int] = set()
     lines = _last_word(failover)
     events = failover.events
@@ -163,8 +163,7 @@ def story(failover: Failover) -> list[Line]:
                 text, used = _leads(event, rest, failover)
             case "tie-break" if event.get("state") == "unreachable":
                 text = sentence(event)
-                # The report combines repeated failures to reach the tie-breaker's record into one line, if the failures
-                # have the same reason.
+                # Repeated failures with the same reason share one line.
                 used = [at for at, one in rest if one.kind == "tie-break" and sentence(one).startswith(text)]
             case "answer" | "counted" | "no-leader":
                 continue  # The line about the request for votes already describes the answers to this request.
@@ -176,7 +175,7 @@ def story(failover: Failover) -> list[Line]:
 
 
 def _last_word(failover: Failover) -> list[Line]:
-    """Return a line about the old leader's last message. No node records its time, so later events supply it."""
+    """Return a line about the old leader's last message. Its time is not recorded, but derived from later events."""
     if failover.outage_s is None or failover.cause not in _SILENCES or failover.began_at >= failover.events[0].at:
         return []
     if failover.detail == DEAF or failover.cause is Cause.NO_QUORUM:

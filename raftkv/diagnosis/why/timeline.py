@@ -6,9 +6,9 @@ follow a leader only after its election.
 
 Votes also limit the difference between two clocks. If A requests a vote at 10.0 s and receives it at 10.2 s by its own
 clock, and B grants it at 15.0 s by B's clock, then B's clock is 4.8 to 5.0 s ahead. The program that collects the
-records adds its own measurements. If such a range excludes zero, the timeline corrects B's times by its middle, using
-the measurement nearest to each event, and reports the difference. If a corrected time still contradicts the messages,
-they decide the position of the event, and it is marked.
+records measures such ranges, too. Each of B's events is corrected with the range that was measured closest in time:
+unless the range includes zero, its midpoint is subtracted. The timeline reports this offset. If a corrected time still
+contradicts the order of the messages, the event is placed by that order and marked with `contradicts`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from raftkv.pb.flight_pb2 import RecordResponse
 
 CONTRADICTION_S = 0.0005
-"""An event is marked if its time is more than this before that of an earlier event in the timeline."""
+"""An event is marked as contradictory if its time is this much earlier than that of an event placed before it."""
 NEIGHBOURS = 8
 READER = ""
 """Measurements of clock differences use this empty name for the program that collects the flight records."""
@@ -94,7 +94,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """An event in the timeline, at its corrected time. `contradicts` is True if that contradicts its position."""
+    """An event in the timeline. `at` is its corrected time, and `contradicts` is True if that time is out of order."""
 
     event: Event
     at: float
@@ -130,7 +130,9 @@ class Timeline:
 
 
 def record_in(response: RecordResponse, *, source: str, asked_at: float, answered_at: float) -> Record:
-    """Parse the flight record that a node has sent. The reader's times before and after the call bound its clock."""
+    """Parse the flight record that a node has sent. `asked_at` and `answered_at` are the caller's times before and
+    after the request, and give bounds for the offset of the node's clock.
+    """
     bounds = Bounds(at=response.clock, low=response.clock - answered_at, high=response.clock - asked_at)
     return parse_record(response.lines, source=source, node=response.name, is_cut=response.is_cut, reader=bounds)
 
@@ -324,7 +326,7 @@ def _ordered(records: Sequence[Record], placed: Mapping[tuple[str, int, int], Pl
 
 
 def _clock_bounds(records: Sequence[Record]) -> dict[tuple[str, str], list[Bounds]]:
-    """For each pair of nodes, return measurements of how far the second clock is ahead, timed by that clock."""
+    """For each pair of nodes (a, b), return measurements of how far b's clock is ahead, sorted by b's time."""
     bounds: dict[tuple[str, str], list[Bounds]] = defaultdict(list)
     for (candidate, voter), exchanges in _exchanges(records).items():
         for exchange in exchanges:
@@ -349,7 +351,9 @@ def _correction(samples: Sequence[Bounds], at: float) -> float:
 def _corrections(
     records: Sequence[Record], bounds: Mapping[tuple[str, str], Sequence[Bounds]]
 ) -> tuple[str, dict[str, list[Bounds]]]:
-    """Return how far each node's clock is ahead of the one that agrees with most others."""
+    """Choose as the reference the node whose clock agrees with the most other clocks. Return its name, and measurements
+    of how far each other node's clock is ahead of it.
+    """
     nodes = sorted(record.node for record in records)
     if not nodes:
         return "", {}
@@ -378,7 +382,9 @@ def _against(
 
 
 def _nearest(samples: Sequence[Bounds], at: float) -> Bounds:
-    """Return the measurement that is nearest to the time `at`; of about equally near ones, the most precise."""
+    """Return the measurement taken closest to the time `at`. Distances are rounded to 0.1 s, and in a tie the
+    measurement with the narrowest bounds wins.
+    """
     position = bisect_left(samples, at, key=_at)
     around = samples[max(0, position - NEIGHBOURS) : position + NEIGHBOURS]
     return min(around, key=lambda sample: (round(abs(sample.at - at), 1), sample.high - sample.low))

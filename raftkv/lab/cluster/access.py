@@ -139,7 +139,7 @@ def call(
 def call_all(
     endpoints: Mapping[str, str], path: str, request: Message, *, tls: ClientTls | None, timeout_s: float
 ) -> dict[str, Any]:
-    """Send one request to all nodes in parallel. Returns for each name the response, or the `reason` for its lack."""
+    """Send a request to all nodes in parallel. Returns each node's response, or the `reason` for its failure."""
 
     def ask(caller: Caller) -> Any:
         with caller:

@@ -1,8 +1,9 @@
-"""A gate is a port that accepts connections for one target node, and finds out which node has opened each.
+"""A gate is a port that accepts connections for one target node, and identifies the source node of each connection.
 
-A raftkv node connects to each peer through a separate port of the proxy (``--peer-dial``), which identifies it. Nodes
-of etcd all use the peer's URL from the member list. The gate listens at this URL, asks the kernel which process has
-connected, and reads that process's ``--name`` flag. This works only on Linux, and only for processes of the same user.
+A raftkv node connects to each peer through a separate port of the proxy (``--peer-dial``), so the port identifies the
+source. Nodes of etcd all use the peer's URL from the member list. The gate listens at this URL, asks the kernel which
+process has connected, and reads that process's ``--name`` flag. This works only on Linux, and only for processes of the
+same user.
 """
 
 from __future__ import annotations

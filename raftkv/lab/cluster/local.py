@@ -147,7 +147,9 @@ class LocalCluster:
         flags: Sequence[str] = (),
         parent: Path | None = None,
     ) -> LocalCluster:
-        """Create a cluster in a new subdirectory of ``parent``, which is removed with the processes after ``with``."""
+        """Create a cluster in a new subdirectory of ``parent``. Leaving its ``with`` block ends the processes and
+        deletes that subdirectory.
+        """
         directory = Path(tempfile.mkdtemp(prefix="raftkv-lab-", dir=parent))
         try:
             return cls.create(
@@ -403,11 +405,11 @@ class LocalCluster:
         return parsed
 
     def cut_one_way(self, sources: Sequence[str], targets: Sequence[str]) -> None:
-        """Replace all rules by ones that hold back data from the sources to the targets, but not the reverse."""
+        """Hold back the data from the sources to the targets, but not the reverse. Replaces all previous rules."""
         self.set_rules(one_way_rules(sources, targets))
 
     def delay(self, seconds: float) -> None:
-        """Replace all rules by a delay of all data between nodes."""
+        """Delay all data between nodes. Replaces all previous rules."""
         self.set_rules({pair: Rule(delay_s=seconds) for pair in permutations(self.names, 2)})
 
     def heal(self) -> None:

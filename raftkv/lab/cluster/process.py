@@ -127,7 +127,7 @@ def end_all(processes: Iterable[ProcessRef], *, grace_s: float) -> list[ProcessR
 
 
 def processes_with(variable: str, value: str) -> list[ProcessRef]:
-    """Return this user's processes with ``variable=value`` in their environment, or none without /proc."""
+    """Return this user's processes with ``variable=value`` in their environment. Finds nothing if /proc is missing."""
     wanted = f"{variable}={value}".encode()
     found = []
     for entry in _PROC.glob("[0-9]*"):

@@ -62,7 +62,9 @@ class Settings:
 
 
 class Link:
-    """All connections that ``source`` opens to ``target`` at the proxy's ``port``, which is None behind a gate."""
+    """All connections that ``source`` opens to ``target``. They arrive at the proxy's ``port``, or through a `Gate` if
+    ``port`` is None.
+    """
 
     def __init__(
         self,
@@ -121,8 +123,8 @@ class Link:
                 self._dial(side)
 
     def target_lost(self) -> None:
-        """Handle the end of a connection to the target. If it now refuses connections, the proxy must refuse them too,
-        before the source tries again.
+        """Handle the end of a connection to the target. If the target now refuses connections, close the link's port
+        before the source reconnects.
         """
         if not self._should_listen():
             self._stop_listening()
@@ -167,7 +169,9 @@ class Link:
         join(dialer, far, self)
 
     def _should_listen(self) -> bool:
-        """Return whether the target accepts connections, or the link is cut: a lossy network refuses nothing."""
+        """Return whether the link's port should be open: if the target listens, or if the link is cut. On a cut link,
+        connection attempts must get no response instead of being refused.
+        """
         return self._port is not None and (Mode.CUT in self.modes or _listens(self._target_port))
 
     async def _keep_mirroring(self) -> None:

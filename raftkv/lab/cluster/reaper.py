@@ -1,12 +1,12 @@
 """Child processes that clean up after their parent has died for any reason, even by SIGKILL.
 
-The standard input of a cleanup process is a pipe from its parent. If it closes before a byte arrives, the parent has
-died. The guard of a drill (`raftkv.lab.drill.guard`) is such a process, and so is the reaper:
+The standard input of a cleanup process is a pipe from its parent. If the pipe closes before a byte arrives, the parent
+has died. The guard of a drill (`raftkv.lab.drill.guard`) is such a process, and so is the reaper:
 
     python -m raftkv.lab.cluster.reaper TOKEN DIRECTORY keep|remove
 
-It kills all processes whose environment contains the cluster's token, and with ``remove`` deletes the directory. After
-``LocalCluster.down``, it has nothing to do.
+The reaper kills all processes whose environment contains the cluster's token, and with ``remove`` deletes the
+directory. After ``LocalCluster.down``, it has nothing to do.
 """
 
 from __future__ import annotations

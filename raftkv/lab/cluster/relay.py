@@ -29,10 +29,11 @@ class Rulebook(Protocol):
 
 
 class Side(asyncio.Protocol):
-    """One of the two sockets of a forwarded connection. It passes data to the other by the rule for this direction.
+    """One of the two sockets of a forwarded connection. It passes received data to the other socket, as the rule for
+    this direction allows.
 
-    Invariant: ``_held`` has all data that was received but not forwarded, in order, each with its earliest time to
-    leave.
+    Invariant: ``_held`` has all data that was received but not forwarded, in order. Each chunk has the earliest time at
+    which it may be forwarded.
     """
 
     def __init__(

@@ -1,9 +1,9 @@
 """The test clients of a drill, which continuously read and write a few keys, and record every operation.
 
-Each client has one write and one read in progress, and they begin at different nodes. They share their keys, so that
-the linearizability check can detect stale reads. A key is replaced after ``OPERATIONS_PER_KEY`` operations, because
-longer histories take longer to check. As the format of histories requires, every value is unique, and a client takes a
-new ID after a write with an unknown outcome.
+Each client has one write and one read in progress. The clients connect to different nodes first, and share their keys,
+so that the linearizability check can detect stale reads. A key is replaced after ``OPERATIONS_PER_KEY`` operations,
+because longer histories take longer to check. As the format of histories requires, every value is unique, and a client
+takes a new ID after a write with an unknown outcome.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class Canary:
         await asyncio.gather(*self._work)
 
     async def close(self) -> None:
-        """Cancel everything."""
+        """Cancel the operations in progress, and close the clients."""
         for task in self._work:
             task.cancel()
         await asyncio.gather(*self._work, return_exceptions=True)
@@ -100,7 +100,7 @@ class Canary:
             self.recorder.returned(name, call, "get", {"key": key}, result)
 
     async def lost_writes(self) -> list[str]:
-        """Return the acknowledged writes that are missing at their revision, unless it is compacted. Raises
+        """Return the acknowledged writes that cannot be read at their revision. Compacted revisions are skipped. Raises
         RequestError.
         """
         limit = asyncio.Semaphore(LOOK_UPS_AT_ONCE)

@@ -34,7 +34,7 @@ _CATCH_UP_DEADLINE_S = 60.0
 _LOOK_S = 0.1
 
 _REVIVED_AFTER_S = 4.0
-"""Time before a crashed node is restarted, in which users can see the failover and the missing member."""
+"""Time before a crashed node is restarted. The delay lets users see the failover and the missing member."""
 _REVIVER_LOOK_S = 0.5
 
 

@@ -1,6 +1,7 @@
-"""Injects faults into the leader and heals them: from outside in a local cluster, otherwise by its drill service.
+"""Injects faults into the leader and heals them.
 
-All functions block, so the drill calls them in a thread.
+In a local cluster, most faults come from outside the node. On other hosts, the node's drill service injects them. All
+functions block, so the drill calls them in a thread.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class DrillServices:
             raise DrillError(f"{leader} {reason(error)} when asked for {Fault.Name(fault)}") from None
 
     def heal(self) -> None:
-        """End the faults on all nodes that respond. On the others, they end after their time limit."""
+        """Heal the faults on all nodes that respond. On other nodes, a fault ends when its time limit expires."""
         for name, enabled in self._enabled.items():
             if enabled:
                 try:

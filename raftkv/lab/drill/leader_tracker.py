@@ -19,7 +19,7 @@ DEADLINE_S = 0.3
 
 @dataclass(frozen=True, kw_only=True)
 class LeaderReport:
-    """The first status in which a node is the leader of a new term. It arrived ``at`` this monotonic time."""
+    """The first status that shows a node as the leader of a new term. ``at`` is the monotonic time of its arrival."""
 
     at: float
     leader: str

@@ -1,7 +1,7 @@
 """Allows only one drill at a time, with a key that the running drill rewrites every two seconds.
 
 This needs no lease, and compares no clocks. If the key stays unchanged for longer than any outage that a drill can
-cause, its drill has died, and a new one takes over by compare-and-swap.
+cause, the holder has died, and a new drill takes over the lock by compare-and-swap.
 """
 
 from __future__ import annotations

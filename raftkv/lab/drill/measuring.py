@@ -36,10 +36,10 @@ class Gap:
 
 
 def longest_outage(successes: Iterable[float], *, since: float, until: float) -> Gap:
-    """Return the longest gap between the times of two successes that overlaps the interval from `since` to `until`.
+    """Return the longest gap between consecutive successes, among the gaps that overlap `since` to `until`.
 
-    It can begin before the interval and end after it. Without an earlier success it begins at `since`, and without a
-    later one it ends at `until`.
+    The gap can extend beyond this interval. It begins at `since` if there is no earlier success, and ends at `until` if
+    there is no later success.
     """
     times = sorted(successes)
     before = [moment for moment in times if moment <= since]

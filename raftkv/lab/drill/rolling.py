@@ -1,8 +1,8 @@
 """Restarts or upgrades the nodes of a local cluster one by one, while clients read and write.
 
 An upgrade restarts each node with another server command. The leader comes last, so that leadership moves only once.
-The next node is stopped only when the restarted one follows the leader, and has applied all entries that the others had
-applied at its start. No request may fail, even with the default timeout of raftkv's client.
+The next node is stopped only when the restarted node follows the leader, and has applied all entries that the others
+had applied when it restarted. No request may fail, even with the default timeout of raftkv's client.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ class Steps:
         return took
 
     def _replace(self, name: str) -> str:
-        """Restart a node with the new server command, or with its previous one if that fails."""
+        """Restart a node with the new server command. If that fails, go back to the old command and raise LabError."""
         assert self.command is not None
         former = self.cluster.use_command(name, self.command)
         try:

@@ -197,8 +197,7 @@ class Drill:
             found.did = await in_thread(self._breaker.make, found.fault, found.leader_before, found.number)
             found.marks.append(Mark(at_s=0.0, kind="fault", text=found.did))
             self._say(found, found.did)
-            # During the fault ``restart-all``, no node serves clients, so there are no successful operations to wait
-            # for.
+            # During ``restart-all`` every node is down, so no operation can succeed.
             if found.fault != "restart-all":
                 await self._hold(canary, fault_at)
         finally:
@@ -304,8 +303,8 @@ async def finish(work: Coroutine[Any, Any, None]) -> None:
 
 
 async def in_thread(work: Callable[..., T], *arguments: object) -> T:
-    """Run a blocking function in a thread. A cancellation waits for its end, so that two functions never change the
-    cluster at once.
+    """Run a blocking function in a thread. If the caller is cancelled, wait for the function to return, so that two
+    functions never change the cluster at once.
     """
     running = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
     try:

@@ -125,7 +125,7 @@ def wait_until_healthy(target: Target, *, deadline_s: float) -> str:
 
 
 def wait_until_redundant(target: Target, *, deadline_s: float) -> None:
-    """Wait for as many voters as before the fault, whatever their IDs. Raises DrillError at the deadline."""
+    """Wait until there are as many voters as before the fault, even with new IDs. Raises DrillError at the deadline."""
     end = time.monotonic() + deadline_s
     while (voters := _voters(_member_list(list(target.endpoints.values()), target.tls)[0])) < target.voters:
         if time.monotonic() > end:
@@ -176,8 +176,8 @@ def common_hash(
 ) -> Mapping[str, probe.KvHash | str]:
     """Return the hash of every node at a revision that all nodes have reached, or the reason why a node has no hash.
 
-    Other clients might write meanwhile. Asks again while a node is behind `revision_min`, or the nodes have compacted
-    their history at different revisions.
+    The common revision keeps the hashes comparable while other clients write. Retries until the deadline while a node
+    is behind `revision_min`, or the nodes have compacted their history at different revisions.
     """
     end = time.monotonic() + deadline_s
     while True:

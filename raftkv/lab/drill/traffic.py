@@ -1,7 +1,7 @@
 """The write load of the demo: writers on an event loop in a separate thread, and a check of every write.
 
-Each write is sent once, with a unique key and value. One with an unknown outcome counts neither as acknowledged nor as
-lost, whether the cluster has applied it or not.
+Each write is sent once, with a unique key and value. A write with an unknown outcome counts neither as acknowledged nor
+as lost, whether the cluster has applied it or not.
 """
 
 from __future__ import annotations

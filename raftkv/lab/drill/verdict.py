@@ -32,7 +32,7 @@ class Round:
         write_gap, read_gap: start and end of these outages, in seconds after the fault.
         leader_known_s: seconds from the fault until a node first reported to be the leader of a later term; None if
             there was no such report.
-        not_before_s: seconds after the fault that do not count as an outage, because no process could respond before.
+        not_before_s: seconds after the fault that do not count as an outage, because all nodes were still starting.
         errors: number of errors of each kind.
         operations, unknown: number of all operations by the test clients, and of those with an unknown outcome.
         lost: acknowledged writes that are missing.

@@ -77,7 +77,9 @@ def sparkline(values: Sequence[float]) -> str:
 
 
 class Progress:
-    """Shows the phases of a drill: in place and with the clients' rates in a live view, and otherwise one per line."""
+    """Shows the phases of a drill. A live view updates one line, with the clients' rates. A plain view prints one line
+    per phase.
+    """
 
     def __init__(self, view: View) -> None:
         self._view = view

@@ -19,14 +19,14 @@ from raftkv.errors import RequestError
 PAUSE_AFTER_FAILURE_S = 0.002
 """A server can refuse a call within microseconds, so a caller without this pause would spin."""
 BACKLOG_S = 0.1
-"""Writes that have been due for longer, as after an outage, are skipped."""
+"""Maximum backlog of scheduled writes, in seconds. Older ones are skipped, for example after an outage."""
 LOAD_CALLERS = 64
 LOAD_KEYS = 1_000
 LOAD_VALUE = b"x" * 256
 
 
 class Writer:
-    """Callers that each send one put after the other, and a record of the outcomes.
+    """Runs concurrent callers, each of which sends one put at a time, and records the outcomes.
 
     Args:
         put: sends the write with the given number, counted from 1. Returns None if it was acknowledged, and otherwise
@@ -67,7 +67,9 @@ class Writer:
             self._work = [asyncio.create_task(self._call()) for _ in range(self._callers)]
 
     async def stop(self) -> None:
-        """Wait for the puts in progress. A cancelled put could still be applied after the keys were cleaned up."""
+        """Stop, and wait for the puts in progress. Cancelling them would let one be applied after the keys were cleaned
+        up.
+        """
         self.is_running = False
         self._stopped.set()
         await asyncio.gather(*self._work)

@@ -1,7 +1,8 @@
 """Explains why a history is not linearizable, with as few operations as possible.
 
-The shortest prefix without a valid order ends with the first response that contradicts the operations before it. Reads,
-and writes whose values were never read, are then removed from it as long as the rest still has no valid order.
+First, find the shortest prefix of the history that has no valid order. It ends with the first response that contradicts
+the earlier operations. Then remove reads, and writes whose values were never read, as long as the remaining operations
+still have no valid order.
 """
 
 from __future__ import annotations
@@ -25,7 +26,9 @@ def explain_revisions(conflict: Conflict) -> str:
 
 
 def explain_search(component: Component, normals: Sequence[Normal], failed: Search, *, deadline: float) -> str:
-    """Name the operation that fits no valid order, with a proof that is shortened until ``deadline``."""
+    """Name the operation that fits no valid order, and list the operations that prove it. Shrinking this list stops at
+    ``deadline``.
+    """
     shrinker = _Shrinker(component, deadline)
     window, failed = shrinker.shortest_beginning(list(normals), failed)
     window, failed = shrinker.thinned(window, failed)
@@ -55,7 +58,9 @@ class _Shrinker:
         self._deadline = deadline
 
     def shortest_beginning(self, normals: list[Normal], failed: Search) -> tuple[list[Normal], Search]:
-        """Bisect for the shortest prefix without a valid order: prefixes of a linearizable history have one."""
+        """Find the shortest prefix without a valid order. Bisection works because every prefix of a linearizable
+        history is linearizable.
+        """
         ends = sorted(normal.returned for normal in normals if normal.required)
         outcomes: dict[int, tuple[list[Normal], Search]] = {len(ends) - 1: (normals, failed)}
 
@@ -86,8 +91,8 @@ class _Shrinker:
         return normals, failed
 
     def _without(self, normals: list[Normal], first: int, last: int) -> list[Normal]:
-        """Return the history without the operations ``first:last``, except those that a correct history needs in order
-        not to look wrong.
+        """Return the history without the operations ``first:last``. Keep those whose removal could create a false
+        violation, such as a write whose value was read.
         """
         if any(normal.blind for normal in normals):
             observed = None

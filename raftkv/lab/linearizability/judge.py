@@ -173,7 +173,7 @@ def _groups(
 
 
 def _relevant(normals: Sequence[Normal]) -> list[Normal]:
-    """Remove writes of unknown outcome that nothing can have observed, which can be treated as not applied."""
+    """Remove the writes of unknown outcome that no operation can have observed. They can be treated as not applied."""
     if any(normal.blind for normal in normals):
         return list(normals)
     observed = {value for normal in normals for value in normal.observed()}

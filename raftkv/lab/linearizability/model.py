@@ -18,7 +18,7 @@ from raftkv.lab.linearizability.history import HistoryError, Operation
 
 State = tuple[str | None, ...]
 Transition = Callable[[State], State | None]
-"""Applies an operation, and returns the new state, or None if its response is impossible in the old one."""
+"""Applies an operation to a state. Returns the new state, or None if the recorded response is impossible there."""
 
 
 class Item(NamedTuple):

@@ -7,10 +7,12 @@ A linearizable history follows these rules.
 - An operation that returned before a read was called has no greater revision than the read.
 - A response at revision R shows the state at R: for each key, the last write up to R.
 
-A write of unknown outcome whose value was read was applied at the revision that the read shows. Otherwise it could have
-any revision that no known write has, and every response that it could explain is accepted. This check might therefore
-miss a violation, but never reports a false one. ``search.py`` finds every violation without revisions. The two share no
-code, so that a bug in one does not affect the other.
+A write of unknown outcome has no response with a revision. If a read returned its value, that read shows the revision.
+Otherwise, the write could have any unused revision, and every response that it could explain is accepted. This check
+might therefore miss a violation, but never reports a false one.
+
+``search.py`` does not use revisions, and finds every violation in the values. The two checks share no code, so that a
+bug in one does not affect the other.
 """
 
 from __future__ import annotations
@@ -45,8 +47,8 @@ def check_revisions(normals: Sequence[Normal], refused: Sequence[Normal] = (), *
     Args:
         normals: operations that were applied, or that might have been applied.
         refused: operations that were certainly not applied.
-        sole_writer: whether no other client wrote to the store. If no other client wrote to the store, a revision
-            without a known write belongs to a write with an unknown outcome.
+        sole_writer: whether no other client wrote to the store. If so, a revision without a known write must
+            belong to a write with an unknown outcome.
     """
     oracle = _Oracle(normals, refused)
     found = (
@@ -140,7 +142,7 @@ class _Oracle:
     # Time
 
     def real_time(self) -> Iterator[Conflict]:
-        """Check that an operation has no smaller revision than any that returned before its call."""
+        """Check that an operation's revision is at least that of every operation that returned before it was called."""
         returned = sorted(self._told, key=lambda normal: normal.returned)
         position = 0
         highest: Normal | None = None
@@ -217,7 +219,9 @@ class _Oracle:
                 yield Conflict(text, (*self._last_writer(key, base), normal))
 
     def _possible(self, key: str, at: int, reader: Normal) -> set[str | None]:
-        """Return the values that a key can have had at a revision: several if a write may have been applied."""
+        """Return the values that a key might have had at revision `at`. There are several if a write with an unknown
+        revision or effect might have changed the key.
+        """
         revisions = self._by_key.get(key, [])
         position = bisect_right(revisions, at)
         last = revisions[position - 1] if position else 0
@@ -243,7 +247,7 @@ class _Oracle:
         return (self._writes[revisions[position - 1]].normal,) if position else ()
 
     def unowned(self) -> Conflict | None:
-        """Check that there are enough writes of unknown revision for the revisions without a known write."""
+        """Check that each revision without a known write can be attributed to a write whose revision is unknown."""
         if not self._revisions:
             return None
         seen = [_revision_of(normal) for normal in self._told] + self._revisions

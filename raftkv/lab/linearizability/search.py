@@ -134,7 +134,7 @@ class _Finder:
         return _Frame(state, first, mask, unknowns, placed, iter(self._choices(first, mask, unknowns)))
 
     def _choices(self, first: int, mask: int, unknowns: int) -> list[tuple[int, bool]]:
-        """Return the operations that can come next: all that returned before their call are already placed."""
+        """Return the operations that can come next: those whose predecessors in real time are all placed."""
         bound = float("inf")
         candidates = []
         for number in range(first, len(self._required)):
