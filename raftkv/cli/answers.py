@@ -33,7 +33,9 @@ def call_each(settings: Settings, endpoints: Iterable[str], path: str, /, **fiel
 
 
 def show_answer(settings: Settings, kind: str, path: str, request: Message | None = None, /, **fields: Any) -> None:
-    """Send a request, and print the response. An output format that lacks this `kind` is rejected before sending."""
+    """Send a request, and print the response. If the output format cannot print this `kind` of response, fail before
+    sending.
+    """
     from raftkv.cli.printers import printer
 
     show = printer(settings, kind)

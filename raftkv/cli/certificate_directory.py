@@ -25,7 +25,7 @@ from raftkv.net.certificates import Pair, make_authority, replace_file
 
 AUTHORITY: Final = "authority"
 AUTHORITY_OF: Final = {"node": "ca", "peer": "peer-ca", "client": "ca"}
-"""File name, without extension, of each kind of certificate and of the CA that signs this kind."""
+"""Maps each kind of certificate to the CA that signs it. Both are file names without an extension."""
 AUTHORITY_VALID_FOR: Final = timedelta(days=3650)
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 

@@ -49,7 +49,7 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
 
 
 def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client:
-    """Return a blocking client. Error messages call the flags for the CA, the certificate and the key `names`.
+    """Return a blocking client. `names` are the flags for the CA, the certificate and the key, for error messages.
 
     Raises:
         ConfigError: an endpoint or a certificate is invalid.

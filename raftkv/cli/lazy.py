@@ -97,8 +97,8 @@ class CliCommand(_Shared):
 def command(
     name: str, *, examples: str, shared_options: Sequence[click.Option] = ()
 ) -> Callable[[Callable[..., None]], CliCommand]:
-    """Turn a function with one parameter for each option into a command. Before these, the function may have the
-    parameters `ctx` for click's context, and `settings` for the global flags.
+    """Turn a function into a command. The function has one parameter for each option. These may be preceded by `ctx`
+    for click's context, and by `settings` for the global flags.
 
     Args:
         name: name of the command.
@@ -124,7 +124,7 @@ def takes(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callab
 
     Args:
         usage: the arguments for --help, such as `KEY [VALUE]` or `NAME [ARG]...`.
-        error: the message if their number does not fit `usage`, usually etcdctl's. Without it, any number is accepted.
+        error: message for a wrong number of arguments, usually etcdctl's. If empty, any number is accepted.
     """
     count_min = len(usage.partition(" [")[0].split()) if not usage.startswith("[") else 0
     count_max = math.inf if "..." in usage else len(usage.split())

@@ -194,7 +194,7 @@ def error_line(error: click.ClickException) -> str:
 
 
 def long_name(parameter: click.Parameter) -> str:
-    """Return the name for messages: that in --help for an argument, and the first with two dashes for an option."""
+    """Return a parameter's name for messages: an argument's name as in --help, or an option's first long name."""
     if isinstance(parameter, click.Argument):
         return str(parameter.metavar or parameter.name).upper()
     return next((name for name in parameter.opts if name.startswith("--")), parameter.opts[0])

@@ -1,7 +1,7 @@
 """Global flags, the types of flag values, and `Settings`.
 
-A flag after the subcommand takes precedence over one before it, then over `$RAFTKV_WRITE_OUT`, then over
-`$ETCDCTL_WRITE_OUT`; likewise for all global flags.
+A global flag such as --write-out is taken from the first of these that sets it: the arguments after the subcommand, the
+arguments before it, `$RAFTKV_WRITE_OUT`, `$ETCDCTL_WRITE_OUT`.
 """
 
 from __future__ import annotations
@@ -138,7 +138,9 @@ def flag(*names: str, **settings: Any) -> Callable[[Callable[..., None]], Callab
 
 
 def _remember(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    """Store the value of a global flag. One after the subcommand replaces one before it."""
+    """Store the value of a global flag. A value after the subcommand replaces an earlier one, or extends it if the flag
+    is repeatable.
+    """
     assert param.name is not None
     if value is not None and value != ():
         given = ctx.meta.setdefault(_META, {})
@@ -300,7 +302,7 @@ def wants_json(settings: Settings) -> bool:
 def password_of(ctx: click.Context, user: str, password: str, prefix: str = "--") -> str:
     """Return `password`, or ask for it on the terminal if `user` is a name without `:PASSWORD`.
 
-    `prefix` begins the names of both flags in messages, such as `--from-`.
+    `prefix` is for the flag names in messages: `--from-` gives `--from-user` and `--from-password`.
 
     Raises:
         click.UsageError: there is no terminal.

@@ -14,8 +14,8 @@ DEFAULT_TTL_S = 60
 """TTL of the lease, in seconds, if the user gives no positive TTL. etcd's client has the same default."""
 
 AGAIN_S = 1.0
-"""Further signals are ignored for this long. It must be short: Python sometimes drops an exception that a signal
-handler raises during garbage collection, and the user then has to send the signal again.
+"""After a signal, further signals are ignored for this long. The time must be short: Python sometimes drops an
+exception that a signal handler raises during garbage collection, and the user then has to send the signal again.
 """
 
 
@@ -40,7 +40,9 @@ def interruptible() -> Iterator[None]:
 
 @contextmanager
 def undisturbed() -> Iterator[None]:
-    """Ignore SIGINT and SIGTERM while a child command runs. It still gets them, because handlers are not inherited."""
+    """Ignore SIGINT and SIGTERM while a child command runs. The child still reacts to them: it does not inherit this
+    no-op handler, as it would inherit SIG_IGN.
+    """
     with _handled_by(lambda _number, _frame: None):
         yield
 

@@ -18,7 +18,9 @@ _ENCODINGS = (  # UTF-32 comes first, because its byte-order mark begins with th
 
 
 def encoding_of(beginning: bytes) -> str:
-    """Detect an encoding by its byte-order mark. Without one, a zero byte beside the first letter means UTF-16."""
+    """Detect an encoding by its byte-order mark. Without a mark, assume UTF-16 if exactly one of the first two bytes is
+    zero, and otherwise UTF-8.
+    """
     for mark, name in _ENCODINGS:
         if beginning.startswith(mark):
             return name

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raftkv.diagnosis.doctor.quorum import StopVerdict
 
 CANNOT_TELL = Exit.USAGE
-"""Exit code if no member answers or --may-stop has no result. A critical finding has the same."""
+"""Exit code if no member answers or --may-stop has no result. A critical finding has the same exit code."""
 ASK_AGAIN_S = 1.0
 
 EXAMPLES = """

@@ -1,4 +1,6 @@
-"""Asks all members for their reports or flight records: first the given endpoints, then the members that these name."""
+"""Asks all members for their reports or flight records: first the given endpoints, then the other members that are
+listed in the responses.
+"""
 
 from __future__ import annotations
 
@@ -54,8 +56,8 @@ class Reports:
     """Asks the members repeatedly over the same connections, which are closed at the end of the context.
 
     Attributes:
-        members: by ID, according to the last answers.
-        reached: a caller for each address for clients that has answered in the last `ask`.
+        members: the members by ID, as listed in the last responses.
+        reached: a caller for each client address that answered in the last `ask`.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -99,7 +101,9 @@ class Reports:
         return self.records_and_refusals()[0]
 
     def records_and_refusals(self, known: Collection[str] = ()) -> tuple[list[Record], Survey]:
-        """Like `records`, with the errors. Members whose hexadecimal ID is in `known` are asked only as endpoints."""
+        """Like `records`, but also return the survey with its errors. Members whose hexadecimal ID is in `known` are
+        skipped, unless they are among the given endpoints.
+        """
         survey = self._survey(paths.FLIGHT_RECORD, lambda found: [one for at in found for one in at.members], known)
         records = []
         for node, one in survey.replies.items():
@@ -111,7 +115,9 @@ class Reports:
     def _survey(
         self, path: str, members_in: Callable[[list[Any]], Iterable[rpc_pb2.Member]], known: Collection[str] = ()
     ) -> Survey:
-        """Ask the members of the last survey, or else the endpoints, and then the other members in their responses."""
+        """Send a request to all members. Start with those found by the previous survey, or with the endpoints if none
+        of those answers. Then ask the remaining members that the responses list.
+        """
         survey = Survey()
         self._ask(path, [url for member in self.members.values() for url in urls_of(member)], survey)
         if not survey.replies:
@@ -133,7 +139,7 @@ class Reports:
 
         def ask(address: str) -> Reply:
             if path == paths.FLIGHT_RECORD and address in new:
-                # Connect and log in first: the shorter the timed call, the closer it bounds the member's clock.
+                # Connect and log in first. A shorter round trip gives tighter bounds for the member's clock.
                 self._callers[address].call(paths.MEMBER_LIST)
             asked_at = time.time()
             return Reply(targets[address], self._callers[address].call(path), asked_at, time.time())
@@ -162,7 +168,7 @@ def _trouble(refusals: dict[str, RequestError]) -> str:
 
 
 def urls_of(member: rpc_pb2.Member) -> Sequence[str]:
-    """Return where a member answers: at its client URLs, or at its peer URLs if it is embedded and has none."""
+    """Return a member's client URLs. An embedded member might have none, and then answers at its peer URLs."""
     return member.clientURLs or (member.peerURLs if member.name else ())
 
 

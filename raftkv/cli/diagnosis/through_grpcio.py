@@ -1,7 +1,7 @@
 """Calls the endpoints through grpcio, for `raftkv doctor`.
 
-raftkv's commands have an HTTP/2 of their own, which accepts more than the gRPC libraries of other programs do. So an
-endpoint can work for raftkv and fail for them, for example behind a TLS proxy that does not announce HTTP/2.
+raftkv's commands use their own HTTP/2 implementation, which is more tolerant than common gRPC libraries. An endpoint
+can therefore work for raftkv and fail for other clients, for example behind a TLS proxy that does not announce HTTP/2.
 """
 
 from __future__ import annotations
@@ -34,9 +34,7 @@ _MEND_PLAIN = "let a proxy in front of it pass on gRPC unchanged: HTTP/2 on both
 
 
 def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
-    """Return a finding for each endpoint that answers its caller, but not grpcio. A check that cannot be made is
-    reported on stderr.
-    """
+    """Return a finding for each endpoint that raftkv can call but grpcio cannot. Skipped checks are noted on stderr."""
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # grpcio would log what the finding says.
     try:
         import grpc  # noqa: F401

@@ -154,7 +154,7 @@ class Screen:
             yield Text.assemble("last drill ", verdict, f" {age} ago: {outage}")
 
     def _write_rate(self, member: Mapping[str, Any]) -> float:
-        """Return the puts and deletes per second of a member, which applies all writes of the cluster."""
+        """Return a member's puts and deletes per second. This is the cluster's rate: every member applies all writes."""
         return self._rate(member, "puts") + self._rate(member, "deletes")
 
     def _rate(self, member: Mapping[str, Any], name: str) -> float:
@@ -166,7 +166,7 @@ class Screen:
 
 
 def _size(count: float) -> str:
-    """`272 KiB`."""
+    """Format a number of bytes, such as `272 KiB`."""
     units = ["B", "KiB", "MiB", "GiB", "TiB"]
     while count >= 1024 and len(units) > 1:
         count /= 1024

@@ -37,7 +37,9 @@ raftkv why --data-dir n1.raftkv --data-dir n2.raftkv      read the records from 
 
 
 class Since(click.ParamType):  # type: ignore[type-arg]  # Not generic in older clicks.
-    """A duration before now, a date with or without a time, or the most recent time of day; as seconds since 1970."""
+    """Parses a duration ago, a date with or without a time, or a time of day (its most recent occurrence). The result
+    is in seconds since 1970.
+    """
 
     name = "since"
 
@@ -169,7 +171,7 @@ def _check(records: Sequence[Record], survey: Survey) -> None:
 
 
 def _silent(members: Mapping[int, rpc_pb2.Member], recorded: Collection[str], survey: Survey) -> dict[str, str]:
-    """Return the reason for each member without a record, and for each silent endpoint that belongs to no member."""
+    """Return why each member has sent no record. Also includes failed endpoints that belong to no known member."""
     silent = {}
     for node, member in sorted(members.items()):
         if f"{node:x}" not in recorded:

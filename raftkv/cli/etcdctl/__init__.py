@@ -1,4 +1,4 @@
-"""The commands that etcdctl has too, with its syntax, checks, output and exit codes.
+"""The commands that raftkv shares with etcdctl, with the same syntax, checks, output and exit codes.
 
-An invalid flag has another exit code. docs/etcd-compatibility.md lists all differences.
+One exception is the exit code for an invalid flag. docs/etcd-compatibility.md lists all differences.
 """

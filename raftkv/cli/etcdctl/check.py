@@ -4,7 +4,7 @@
 etcdctl, the cluster passes if they reach 90 % of that rate, no put takes more than 500 ms, and the standard deviation
 of the latency is at most 100 ms.
 
-Unlike in etcdctl, the clients share one connection, which sends waiting requests as a batch, and there is `--duration`.
+Unlike in etcdctl, the clients share one connection, which batches requests. `--duration` exists only in raftkv.
 """
 
 from __future__ import annotations

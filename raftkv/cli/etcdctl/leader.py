@@ -26,7 +26,7 @@ raftkv move-leader --to n2
 raftkv move-leader 8e9e05c52164694d             the syntax of etcdctl, with a member ID
 """
 LOOK_S = 0.5
-"""Timeout for connecting to a member. One that takes longer does not become the leader."""
+"""Timeout for connecting to a member. A member that takes longer is not chosen as the new leader."""
 
 
 @command("move-leader", examples=EXAMPLES)

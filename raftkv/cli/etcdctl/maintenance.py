@@ -85,7 +85,8 @@ def defrag(ctx: click.Context, data_dir: str) -> None:
             click.echo(f"Failed to defragment etcd member[{address}]. took {took}. ({error.message})", err=True)
             failures += 1
             rest = ", ".join(settings.endpoints[done:])
-            # The server continues after a timeout. If it blocked a second server, too, the cluster could stop.
+            # After a timeout, the server might still be defragmenting. Blocking a second server as well could cost the
+            # quorum.
             if rest and error.outcome is Outcome.UNKNOWN:
                 click.echo(
                     f"left out, because {address} might not have finished: {rest}; allow more time with --command-timeout",

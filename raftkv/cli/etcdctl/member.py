@@ -112,7 +112,7 @@ def member_list(settings: Settings, consistency: str) -> None:
 
 
 def _tell_next_change(settings: Settings, caller: Caller) -> None:
-    """Say if a spare is about to replace a voter. This goes to stderr, because stdout has etcdctl's columns."""
+    """Print a note if a change of the voters is pending. It goes to stderr, so that stdout matches etcdctl."""
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import next_change
 
@@ -173,7 +173,7 @@ def checked_urls(text: str) -> list[str]:
     Raises:
         Failure: a URL is invalid; the message is the same as in etcd's Go client.
     """
-    # `raftkv member list` does not need the module `raftkv.net.addresses`, so the module is imported only here.
+    # Imported here, because `raftkv member list` does not need it.
     from raftkv.net.addresses import check_no_login, without_ipv4_brackets
 
     check_no_login(text, flag="--peer-urls")

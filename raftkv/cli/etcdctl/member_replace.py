@@ -83,8 +83,7 @@ def member_replace(
         except RequestError as error:
             rest = f"raftkv member add {quote(new_name)} --peer-urls={','.join(urls)}{' --learner' if wait_s is not None else ''}"
             with suppress(OSError):
-                # Ignore output errors here. The user must still see the text of the following `Failure`, because this
-                # text contains the command that adds the new member.
+                # An output error must not hide the `Failure` below, which has the command that adds the member.
                 show_removed(MemberChanged(member=old.ID, response=removed))
             raise Failure(
                 f"{_called(old)} was removed, but the new member could not be added ({error}); run: {rest}"

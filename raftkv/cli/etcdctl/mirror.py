@@ -1,7 +1,7 @@
 """`raftkv make-mirror`: copies the keys of one cluster to another, and then their changes.
 
-Existing keys are copied with one put each, and later changes with one transaction per revision, or several if it has
-too many changes. If a server of the source fails, the watch continues at another. As with etcdctl, leases are not
+Existing keys are copied with one put each. Each later revision is copied in one transaction, or in several if it
+exceeds --max-txn-ops. If a server of the source fails, the watch continues at another. As with etcdctl, leases are not
 mirrored.
 """
 

@@ -84,7 +84,7 @@ def _save_running(path: Path, settings: Settings) -> str:
 
 
 def _staleness(settings: Settings) -> tuple[int, int]:
-    """Return a sort key for endpoints: members with a leader, and then the others by descending applied index."""
+    """Return an endpoint's sort key. Members with a leader come first, then the others by descending applied index."""
     try:
         status = call(settings, paths.STATUS)
     except RequestError:
@@ -107,7 +107,7 @@ def _download(path: Path, settings: Settings) -> str:
 
 
 def _pieces(settings: Settings) -> Generator[Any, None, None]:
-    """Yield the responses with the snapshot of the only endpoint. There is no time limit as long as it answers pings."""
+    """Yield the snapshot responses of a single endpoint. There is no time limit while the server answers pings."""
     from raftkv.net.caller import NoConnection, summary
     from raftkv.pb.rpc_pb2 import SnapshotResponse
 

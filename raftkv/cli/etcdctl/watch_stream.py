@@ -1,4 +1,6 @@
-"""Watches for `raftkv watch` and `raftkv history`, which yield whole responses with headers, unlike the client's."""
+"""The watch behind `raftkv watch` and `raftkv history`. Unlike the client library's watch, it yields whole responses
+with their headers.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,9 @@ class Following:
         self._request = request
         self._is_accepted = False
         self._is_known = True
-        """False from a rejected login token until an accepted one. Two rejections in a row end the watch."""
+        """False after a server has rejected the login token, until it accepts a new one. A second rejection in a row
+        ends the watch.
+        """
         self._last_revision = 0
         """The revision up to which all events were yielded, or 0 if it is unknown."""
         self._progress_wanted, self._progress_button = socket.socketpair()

@@ -40,7 +40,7 @@ SCRIPT = "python cluster/local.py"
 
 
 class _Helpful(click.Command):
-    """A command whose --help shows examples with the name by which the user has called the program, such as `python
+    """A command whose --help adapts its examples to how the program was started: as `raftkv cluster` or as `python
     cluster/local.py`.
     """
 

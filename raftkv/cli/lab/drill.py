@@ -196,7 +196,9 @@ def _sign_in(ctx: click.Context, cluster: LocalCluster | None) -> SignIn:
 
 
 def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster | None:
-    """Return the local cluster in `directory`, or else the default one unless --endpoints names another cluster."""
+    """Return the local cluster in `directory`. Without a directory, return the default local cluster if it exists and
+    --endpoints does not name another cluster.
+    """
     from raftkv.cli.clients import addresses_of
     from raftkv.lab.cluster import LocalCluster, state
 
@@ -224,7 +226,7 @@ def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, B
 
 
 def _chosen(faults: Sequence[str], breaker: Breaker) -> tuple[str, ...]:
-    """Return the faults to inject. `all` means those that are possible here, and prints why the others are not."""
+    """Return the faults to inject. For `all`, skip those that this cluster does not support, and print why."""
     if ALL not in faults:
         return tuple(dict.fromkeys(faults))
     found = []

@@ -22,14 +22,12 @@ if TYPE_CHECKING:
     from raftkv.lab.drill.target import Target
 
 SignIn = Callable[[], AbstractContextManager[None]]
-"""A function that returns a context manager. Inside the `with` block of this context manager, the client sends requests
-as the user given by --user.
-"""
+"""Returns a context manager within which requests are sent as the user given by --user."""
 
 ELECTION = "raftkv-drills"
 TTL_S = 30
 LOOK_S = 10.0
-"""Interval between checks of when the next drill is due, because another process might have run one."""
+"""Interval at which the due time of the next drill is recomputed, because another process might have run a drill."""
 AGAIN_S = 600.0
 """Pause after a drill that could not start, because the cluster was unhealthy or another drill was running."""
 EVERY_MIN_S = 60.0

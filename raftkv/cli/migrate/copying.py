@@ -127,9 +127,8 @@ class Copy:
                 self.revision = (await self._make_equal()).revision
                 return
             except Compacted as error:
-                # An attempt to copy all keys makes progress if it compares more keys than every earlier attempt. Each
-                # attempt can get further than the last one, because it does not write keys that are already equal in
-                # both clusters. `attempts` counts the consecutive attempts without progress.
+                # A retry can get further, because it does not rewrite keys that are already equal. `attempts` counts
+                # consecutive attempts that compared no more keys than the best one so far.
                 attempts = 0 if self.looked_at > furthest else attempts + 1
                 furthest = max(furthest, self.looked_at)
                 if attempts == COMPARISONS_MAX:
@@ -139,7 +138,7 @@ class Copy:
                 self._tell("the revision that was read has been compacted: going through the keys again")
 
     async def compare(self) -> Comparison:
-        """Write the differences from the source at `self.revision` to the destination, until both are equal."""
+        """Compare the destination with the source at `self.revision`, and write the differences, until both are equal."""
         revision = self.revision
         for _ in range(COMPARISONS_MAX):
             try:
@@ -235,7 +234,9 @@ class Copy:
         return await revision_of(self._source) - self.revision
 
     async def follow(self, is_to_end: asyncio.Event) -> None:
-        """Copy the source's changes continuously. When `is_to_end` is set, copy those up to that time, and return."""
+        """Copy the source's changes continuously. Once `is_to_end` is set, catch up with the source's revision at that
+        moment, and return.
+        """
         while True:
             try:
                 async with self._source.watch(prefix=self._prefix, revision=self.revision + 1) as watch:
@@ -256,9 +257,8 @@ class Copy:
                 first = await watch.next(timeout=QUIET_S)
             except DeadlineExceeded:
                 if end:
-                    # The watch has received no event for `QUIET_S` seconds. Assume that the watch has already received
-                    # all changes up to the revision `end`. The final comparison of both clusters will show whether this
-                    # assumption is true.
+                    # After `QUIET_S` without an event, assume that all changes up to `end` have arrived. The final
+                    # comparison checks this.
                     self.revision = end
                 continue
             batches = [batch for batch in (first, *watch.buffered()) if not end or batch.revision <= end]
@@ -272,7 +272,9 @@ class Copy:
     # Writing.
 
     async def _write(self, changes: Sequence[Change]) -> None:
-        """Write changes in one transaction, or in several if they do not fit or one is rejected, which is skipped."""
+        """Write changes in one transaction if possible. If it is too large or is rejected, split it. A single change
+        that is rejected is recorded in `left_out`.
+        """
         if len(changes) > WHOLE_MAX:
             self.torn += 1
             for start in range(0, len(changes), WHOLE_MAX):
@@ -312,7 +314,7 @@ class _UnderWay:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def add(self, work: Coroutine[Any, Any, None]) -> None:
-        """Start a transaction, once fewer than the maximum are running. Raises the error of an earlier one."""
+        """Start a transaction, and wait until there is room for another. Raises the error of any that has failed."""
         self._tasks.add(asyncio.create_task(work))
         while len(self._tasks) >= TRANSACTIONS_IN_FLIGHT:
             await self._wait()
@@ -336,7 +338,9 @@ class _UnderWay:
 
 
 def together(batches: Iterable[WatchBatch]) -> Iterator[tuple[list[Change], int]]:
-    """Group changes into transactions of as many whole revisions as fit. Yields each with its last revision."""
+    """Group changes into transactions, each with as many whole revisions as fit. Yields the changes of each
+    transaction, and its last revision.
+    """
     changes: dict[bytes, Change] = {}
     size = revision = 0
     for batch in batches:
@@ -353,7 +357,9 @@ def together(batches: Iterable[WatchBatch]) -> Iterator[tuple[list[Change], int]
 
 
 def operations_of(changes: Sequence[Change]) -> list[TxnOperation]:
-    """Convert changes to the operations of one transaction, with nested ones above OPERATIONS_MAX changes."""
+    """Convert changes to the operations of one transaction. More than OPERATIONS_MAX are split into nested
+    transactions.
+    """
     make = AsyncClient.op
     operations = [make.delete(one.key) if one.value is None else make.put(one.key, one.value) for one in changes]
     if len(operations) <= OPERATIONS_MAX:

@@ -45,7 +45,9 @@ _CLEAR: Final = "\r\x1b[K"
 
 
 class Progress:
-    """Prints lines and progress on stderr. A terminal updates one line; otherwise a new one is printed now and then."""
+    """Prints messages and progress on stderr. On a terminal, the progress line is updated in place. Otherwise, it is
+    printed every `REPORTED_S` seconds if it has changed.
+    """
 
     def __init__(self) -> None:
         self.describe: Callable[[], str] = str
@@ -187,7 +189,7 @@ class Migration:
         )
 
     async def _copy_users(self) -> tuple[tuple[str, ...], str]:
-        """Copy users and roles, and return the new users and an error message. Lack of permission is no error."""
+        """Copy users and roles. Returns the new users and an error message. Missing permission only prints a note."""
         users: list[str] = []
         failure = ""
         try:
@@ -213,8 +215,8 @@ def shown(key: bytes) -> str:
 def hang_on_leases(source: Settings, destination: Settings, leased: Mapping[int, Sequence[bytes]]) -> int:
     """Grant the source's leases at the destination with the same IDs and TTLs, and attach the copied keys. Blocks.
 
-    `leased` has the keys by lease ID. Those of a lease that has ended are deleted in the destination. Returns the
-    number of leases that still exist.
+    `leased` maps each lease ID to its keys. If a lease has ended at the source, its keys are deleted at the
+    destination. Returns the number of leases that still exist.
     """
     count = 0
     with caller_of(source) as theirs, caller_of(destination) as ours:

@@ -171,7 +171,9 @@ def render(write_out: str, kind: str, style: Style) -> Callable[[Any], bytes]:
 def printer(
     settings: Settings, kind: str, *, value_only: bool = False, count_only: bool = False
 ) -> Callable[[Any], None]:
-    """Return the function that prints this kind of response. Call it first, so that a wrong format changes nothing."""
+    """Return the function that prints this kind of response. Call `printer` before sending the request, so that an
+    unsupported format fails before anything is changed.
+    """
     to_bytes = render(settings.write_out, kind, Style(hex=settings.hex, value_only=value_only, count_only=count_only))
 
     def show(answer: Any) -> None:

@@ -129,8 +129,8 @@ def wrap(text: str, width: int = WRAP_COLUMNS) -> list[str]:
     """
     words = text.replace("\n", " ").split(" ")  # An empty word between two spaces is kept, as in tablewriter.
     width = max(width, *(len(word) for word in words))
-    # `best[i]` contains two numbers for the case that a line begins with `words[i]`. The first number is the lowest
-    # cost of the text from this word to the end. The second number is the index of the word that begins the next line.
+    # `best[i]` is for a line that begins with `words[i]`: the lowest cost of the remaining text, and the index of the
+    # first word of the next line.
     best: list[tuple[int, int]] = [(0, 0)] * (len(words) + 1)
     for at in reversed(range(len(words))):
         if len(" ".join(words[at:])) <= width:

@@ -18,7 +18,9 @@ Show = Callable[[str, Message], None]
 
 
 def answer_printer(settings: Settings) -> Show:
-    """Like `printer`, for a function that prints a text in the format `simple`, and otherwise the response."""
+    """Return a function that takes a text and a response. It prints the text in the format `simple`, and the response
+    in all other formats.
+    """
     match settings.write_out:
         case "simple":
             return lambda text, _: _write(text.encode("utf-8", "surrogateescape"))

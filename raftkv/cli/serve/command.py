@@ -78,7 +78,7 @@ class Retention(click.ParamType):  # type: ignore[type-arg]
 
 
 def _option(flag: ServeFlag, defaults: ServerConfig | TlsConfig) -> click.Option:
-    """Create the option for a row of the table."""
+    """Create the click option for a flag from `raftkv.serve_flags`."""
     names = [*filter(None, (flag.name, flag.etcd_name)), flag.key]
     default = _as_argument(flag, getattr(defaults, flag.field_name)) if flag.default is None else flag.default
     if flag.value == SWITCH:

@@ -1,7 +1,8 @@
 """Table of the flags of etcd 3.4 to 3.6 that raftkv does not implement, for the node, --help, the manual and tests.
 
-A node accepts most of them, and logs why they have no effect, unless they request what raftkv does anyway, such as
-`--pre-vote=true`. It refuses those without which it would behave differently than requested.
+A node accepts most of them, and logs why they have no effect. It logs nothing if a flag requests what raftkv does
+anyway, such as `--pre-vote=true`. If ignoring a flag would make the node behave differently than requested, the node
+refuses to start.
 
 Source: the help texts of etcd 3.4 to 3.6, and etcd's files server/embed/config.go and server/etcdmain/config.go.
 """
@@ -41,7 +42,7 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class EtcdFlag:
-    """One row.
+    """A flag of etcd that raftkv ignores or refuses.
 
     Attributes:
         name: name of the flag, without dashes.
@@ -272,7 +273,7 @@ GATES = {
 
 
 def names_by_reason(*, refused: bool) -> dict[str, list[str]]:
-    """Group the names of flags by reason. A name with `experimental-` is left out if it also exists without."""
+    """Group the names of flags by reason. `experimental-X` is left out if there is also a flag `X`."""
     found: dict[str, list[str]] = {}
     for flag in FLAGS:
         later = flag.name.removeprefix("experimental-")

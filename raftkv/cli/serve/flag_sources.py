@@ -5,8 +5,8 @@
     $ETCD_NAME           │
     etcd.conf.yml, alone ┘
 
-The first three take precedence in this order. As in etcd, a node with a configuration file ignores them, and logs what
-it has ignored.
+The command line takes precedence over `$RAFTKV_*`, and `$RAFTKV_*` over `$ETCD_*`. As in etcd, a node with a
+configuration file ignores all three, and logs what it has ignored.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ _OTHERS = re.compile(
     r"(RAFTKV|ETCD)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)"
     r"|ETCD_(LOCK|WATCH)_\w+|RAFTKV_LOCAL_DIR"
 )
-"""Variables with these prefixes that set no flag: those of Kubernetes for a service named etcd or raftkv, those that
-`raftkv lock` and `raftkv watch` set for their commands, and that of `raftkv cluster`.
+"""Matches variables that begin with `RAFTKV_` or `ETCD_` but are not flags, and so cause no warning. They come from
+Kubernetes (for a service named etcd or raftkv), `raftkv lock`, `raftkv watch` and `raftkv cluster`.
 """
 
 SECTIONS = {"client-transport-security": "client-", "peer-transport-security": "peer-"}
@@ -53,7 +53,7 @@ _IN_SECTIONS = {
     "peer-allowed-hostname": "peer-cert-allowed-hostname",
     "peer-allowed-hostnames": "peer-cert-allowed-hostname",
 }
-"""Flags whose names are not the prefix of their section followed by their key."""
+"""Exceptions to `SECTIONS`: maps a section's prefix plus a key to the real name of the flag."""
 NUMERIC_TYPES = ("integer", "duration", "retention")
 """Names of the flag types that accept numbers."""
 WHOLE_DIGITS_MAX = 30
@@ -197,7 +197,7 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
 
 
 def _without_exponent(text: str) -> str:
-    """Write out a whole number that has an exponent, and keep any other text. Helm writes `8.589934592e+09`."""
+    """Expand a whole number in exponent notation, such as Helm's `8.589934592e+09`. Other text is unchanged."""
     try:
         number = Decimal(text)
     except InvalidOperation:

@@ -43,7 +43,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftkv.server")
 
 JOIN_S: Final = 600.0
-"""Maximum wait to be added. The number of learners is limited, so other joining nodes might come first."""
+"""Maximum time to wait until this node is added. The number of learners is limited, so it might have to wait for other
+joining nodes.
+"""
 LOOK_AGAIN_S: Final = 1.0
 CALL_S: Final = 5.0
 
@@ -106,7 +108,7 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
 
 
 async def with_members(config: ServerConfig, join: str) -> ServerConfig:
-    """Return the configuration with the current members, which a node without data must ask for."""
+    """Return the configuration with the members that the cluster lists now. A node without data has no member list."""
     async with client_to_join(config, join) as client:
         try:
             return replace(
@@ -213,7 +215,7 @@ def _tls(config: ServerConfig) -> ClientTls | None:
 
 
 def _as_initial_cluster(members: Sequence[Member], config: ServerConfig) -> dict[str, tuple[str, ...]]:
-    """Return all members as in --initial-cluster. One without a unique name is listed under its ID."""
+    """Return all members as in --initial-cluster. A member without a unique name is listed under its ID."""
     found = {config.name: config.peer_urls}
     for member in members:
         if set(member.peer_urls) != set(config.peer_urls):

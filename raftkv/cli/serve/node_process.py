@@ -62,7 +62,7 @@ async def run(
     Args:
         config: settings of the node.
         join: client URLs or peer URLs of a cluster to join, if any.
-        accompany: runs beside the node, which stops when it returns.
+        accompany: coroutine function that runs alongside the node. When it returns, the node stops.
         waits_for: called with the reason if the node waits for other members before it starts.
     """
     log.info("raftkv %s (etcd API %s)", __version__, ETCD_API_VERSION)

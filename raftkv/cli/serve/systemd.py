@@ -1,7 +1,7 @@
 """Notifies systemd of the state of a node with `Type=notify`, by datagrams to a Unix socket.
 
-- `EXTEND_TIMEOUT_USEC` requests more time until the node is ready. A thread sends it while reading the data blocks the
-  event loop, and the loop does while the node waits for a quorum.
+- `EXTEND_TIMEOUT_USEC` requests more time until the node is ready. While the node reads its data, the event loop is
+  blocked, so a thread sends it. Later, while the node waits for a quorum, the event loop sends it.
 - `READY=1` reports that the cluster answers through this member.
 - `STATUS=` contains the role and the term, for `systemctl status`.
 - `WATCHDOG=1` shows that the event loop is not blocked.
@@ -33,7 +33,7 @@ EXTEND_EVERY_S = 5.0
 EXTEND_S = 30.0
 """Time by which each request extends the start timeout."""
 READ_DATA_S_MAX = 3600.0
-"""A node that reads its data for longer requests no more time, because the disk might hang."""
+"""After reading its data for this long, a node stops extending the start timeout, because the disk might hang."""
 _EXTEND = f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1e6:.0f}"
 ANSWER_S = 5.0
 """Timeout, in seconds, of one linearizable read, which checks whether the cluster answers."""
