@@ -108,7 +108,9 @@ class ServerConfig:
     """Whether the node gets the members from a running cluster (`--join`). `initial_cluster` is empty until then."""
     initial_cluster_token: str = DEFAULT_TOKEN
     voters: int | None = None
-    """Like `replace_after_s`, it has no effect if the cluster settings already contain a value. None sets nothing."""
+    """Number of voters to keep; None if not set. Like `replace_after_s`, it is ignored if the cluster settings already
+    contain a value.
+    """
     replace_after_s: float | None = None
     tie_breaker: str = ""
     """Used only if the cluster has never had a tie-breaker. `raftkv.net.tie_breaker_address` has the format."""
@@ -118,7 +120,9 @@ class ServerConfig:
     tie_breaker_key_file: Path | None = None
     tie_breaker_login_file: Path | None = None
     has_data: bool = False
-    """Whether the data directory contains a member's data, which then decides who the node is, even against `initial_*`."""
+    """Whether the data directory contains a member's data. If so, the node's identity comes from this data, and not
+    from the `initial_*` settings.
+    """
     data_lost: str = ""
     """Why this member has lost its data and returns as a new member; empty if it has not."""
     force_new_cluster: bool = False
@@ -150,7 +154,7 @@ class ServerConfig:
     watchdog_fsync_ms: int = 300
     watchdog_apply_ms: int = 1_000
     watchdog_loop_ms: int = 250
-    """Counts if the event loop is blocked for this long several times within ten seconds."""
+    """The node is unhealthy if its event loop is blocked for this long several times within ten seconds."""
     watchdog_disk_free_bytes: int = 64 * MEBIBYTE
     watchdog_recovery_ms: int = 10_000
     auth_token: str = "simple"  # noqa: S105 - a kind of token
@@ -298,8 +302,10 @@ class ServerConfig:
 
     @property
     def cluster_id(self) -> int:
-        """The ID of the cluster that this node creates. A wildcard address is the same on all hosts, so a member that
-        creates its cluster alone with such an address adds its name and the address of its host.
+        """The ID of the cluster that this node creates.
+
+        If the node creates a cluster alone and has a wildcard peer URL, the ID also depends on the node's name and
+        `reachable_host`. Such clusters would otherwise have the same ID on all hosts.
         """
         if len(self.members_by_name) == 1 and self.peer_urls != self._peer_urls:
             return cluster_id([member_id(self.peer_urls, f"{self.initial_cluster_token} {self.name}")])
@@ -307,7 +313,9 @@ class ServerConfig:
 
     @property
     def cluster_id_of_urls(self) -> int:
-        """The ID that follows from the peer URLs and the token alone. Earlier releases use it with wildcards, too."""
+        """The cluster ID computed from the peer URLs and the token alone. Earlier releases use this ID even if the URLs
+        contain wildcards.
+        """
         return cluster_id([member_id(urls, self.initial_cluster_token) for urls in self.members_by_name.values()])
 
     def initial_members(self) -> list[rpc_pb2.Member]:

@@ -18,7 +18,7 @@ from typing import Final
 
 from raftkv.errors import DiskFullError, StorageError
 
-if sys.platform != "win32":  # The client saves snapshots there, too.
+if sys.platform != "win32":  # The client, which saves snapshots, also runs on Windows.
     import fcntl
 
 RANDOM_PART: Final = "[a-z0-9_]" * 8
@@ -45,7 +45,7 @@ class disk_errors:  # noqa: N801 - used like a function
 
 
 class PinnedDirectory:
-    """Detects that a path leads to another directory than at first, as after a volume was mounted over it."""
+    """Detects that a path no longer leads to its original directory, for example because a volume was mounted there."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

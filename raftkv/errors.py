@@ -361,7 +361,9 @@ _CLASS_BY_MESSAGE: dict[str, type[RequestError]] = {
 
 
 def request_error(code: int, message: str, *, outcome: Outcome | None = None) -> RequestError:
-    """Return the exception for a status. As in etcd's clients, a known text decides its class, otherwise the code."""
+    """Return the exception for a gRPC status. As in etcd's clients, a known error text decides the class. For other
+    texts, the code does.
+    """
     known = Code(code) if code in Code._value2member_map_ else Code.UNKNOWN
     cls = _CLASS_BY_MESSAGE.get(message) or _CLASS_BY_CODE.get(known, RequestError)
     return cls(message, outcome=outcome, code=known)

@@ -1,4 +1,4 @@
-"""A decorator for immutable types of which every request creates several objects."""
+"""A decorator for immutable data classes that must be fast to create, because every request needs several."""
 
 from __future__ import annotations
 

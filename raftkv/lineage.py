@@ -39,7 +39,7 @@ _WRITES: Final = ("put", "delete_range", "txn", "lease_revoke", "auth")
 
 
 class Term(NamedTuple):
-    """The entries from `first_index` up to the next `Term`. The number and the mark can be UNKNOWN."""
+    """One term of a log, which extends from `first_index` to the next `Term`. `number` and `mark` can be UNKNOWN."""
 
     first_index: int
     number: int
@@ -129,7 +129,7 @@ class Claim:
         return self.is_leader and self.term >= other.term
 
     def firm_index(self, other: Claim) -> int:
-        """The index up to which this log never gives way to the log of `other`."""
+        """The index up to which the entries of this log can never be replaced by those of `other`."""
         return self.last_index if self.leads(other) else self.commit_index
 
     def message(self) -> peer_pb2.Claim:

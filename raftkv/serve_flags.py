@@ -25,7 +25,7 @@ ELECTION_TIMEOUT_MS_MAX = 50_000
 VOTERS_MAX = 9
 """With more voters, writes would be slower, and the cluster would hardly be safer."""
 REPLACE_AFTER_MS_MIN = 1_000
-"""No voter should be replaced because of an election or a long pause."""
+"""Lower limit of `--replace-after`, so that an election or a long pause does not get a voter replaced."""
 REPLACE_AFTER_MS_MAX = 366 * DAY_MS
 LOG_LEVELS = {
     "debug": logging.DEBUG,
@@ -373,7 +373,9 @@ TIE_BREAKER: Final = (
 
 
 def _tls(field: str, value: str, *, clients: str = "", peers: str = "", shown: str = "") -> tuple[ServeFlag, ServeFlag]:
-    """Return the flags that set a field of `TlsConfig` for clients and for peers. One without help does not exist."""
+    """Return the two flags that set a field of `TlsConfig`, for clients and for peers. `clients` and `peers` are their
+    help texts. A flag without a help text is left out of `CLIENT_TLS` or `PEER_TLS`.
+    """
     return (
         ServeFlag(TlsConfig().flag(field), value, clients, field, shown=shown),
         ServeFlag(TlsConfig(is_for_peers=True).flag(field), value, peers, field, shown=shown),

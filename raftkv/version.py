@@ -25,9 +25,11 @@ SELF_REPAIR: Final = 6
 ONE_HISTORY: Final = 7
 """From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
 CLUSTER_VERSION: Final = 7
-"""The highest *cluster version* that this raftkv supports. That is a number in the replicated log, which only rises,
-and only when every member supports the next one (`server/background/versions.py`). The meaning of entries, records and
-fields depends on it alone, never on a member's release, so all members interpret the log in the same way.
+"""The highest *cluster version* that this release supports.
+
+The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the
+next version (`server/background/versions.py`). The meaning of entries, records and fields depends only on this number,
+and never on a member's release, so all members interpret the log in the same way.
 """
 
 

@@ -5,7 +5,8 @@ transaction stays open between commits, and only this thread begins and ends it.
 loop may use the state: it answers reads of single keys and, if there are watches, applies single puts, which is faster
 than two thread switches. A page that is not in memory then blocks the event loop until it is read from disk.
 
-`ApplyQueue` contains the steps, and `Applier` runs them on the thread. The simulator uses `ApplyQueue` without one.
+`ApplyQueue` contains the steps, and `Applier` runs them on the thread. The simulator uses `ApplyQueue` without a
+thread.
 """
 
 from __future__ import annotations
@@ -40,10 +41,10 @@ IDLE_WAIT_S = 0.5
 HELD_MAX = 64
 """Number of committed entries that the event loop may hold back, so that it need not wake the thread for each."""
 PART_BYTES = 64 << 10
-"""Maximum size of entries that are held back or applied together, unless there is only one."""
+"""Maximum total size of the entries that are held back or applied together. A larger entry is applied alone."""
 LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
-"""The event loop itself applies waiting entries that are within both limits."""
+"""The event loop applies waiting entries itself only if they are within this size and `LOOP_ENTRIES_MAX`."""
 
 Task = Callable[[], None]
 Observer = Callable[[StateMachine], JobDone | None]
@@ -158,9 +159,14 @@ class ApplyQueue:
     ) -> None:
         """Run `job` on the apply thread, then `done(result)` on the event loop. A RequestError becomes the result.
 
-        Only the event loop may set `is_short`. If the thread is idle, `job` and `done` then run before this method
-        returns, except after a read of a large value, because many clients can read large values at once. If `is_local`
-        is set, too, the job may read an older state instead of waiting for entries that take long to apply.
+        Args:
+            job: reads or changes the state machine.
+            done: receives the result.
+            is_short: if the apply thread is idle, run `job` and `done` before this method returns. Only the event loop
+                may set this. It has no such effect after a read of a large value, because many clients reading large
+                values would block the event loop.
+            is_local: together with `is_short`, lets the job read an older state instead of waiting for entries that
+                take long to apply.
         """
         results: list[Any] = []
         is_on_loop = is_short and not self._machine.has_read_large
@@ -218,7 +224,7 @@ class ApplyQueue:
 
     @property
     def is_applying(self) -> bool:
-        """Whether some entries are applied only in part. The state must then be neither committed nor changed."""
+        """Whether a group of entries is partly applied. No commit or other job may change the state until it ends."""
         return self._applying is not None
 
     @contextmanager

@@ -1,6 +1,6 @@
 """Delays messages that only carry a new commit index, because the next append request usually includes it.
 
-Followers that forward requests get it at once, because their clients wait for the entries to be applied.
+Followers that forward requests get the commit index at once, because their clients wait for the entries to be applied.
 """
 
 from __future__ import annotations
@@ -54,7 +54,10 @@ class CommitNotifier:
             self._timer.cancel()
 
     def _is_urgent(self, append: AppendRequest) -> bool:
-        """Whether to send an append request at once. It replaces a delayed request to the same peer."""
+        """Return True if an append request must be sent at once. Otherwise, store it in `_waiting` to be sent later.
+
+        In both cases, the request replaces any delayed request to the same peer.
+        """
         node = append.receiver
         if append.is_notice and self._loop.time() - self._asked_at.get(node, -ASKS_S) >= ASKS_S:
             self._waiting[node] = append

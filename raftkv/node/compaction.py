@@ -10,7 +10,9 @@ from raftkv.raft.types import Entry
 STEP_ENTRIES_MIN = 256
 """Minimum number of entries to compact at once, because each compaction writes a record to the log."""
 STEPS_PER_LOG = 8
-"""Fewer entries are compacted at once if their size is at least the retained size divided by this number."""
+"""Fewer than `STEP_ENTRIES_MIN` entries are compacted at once if their size reaches one *step*, which is the retained
+size divided by this number.
+"""
 
 
 class LogRetention:

@@ -43,8 +43,8 @@ ORIGIN_TAG: Final = b"\x08"
 """First byte of every serialized batch of commands that clients have sent."""
 BACKLOG_BYTES_MAX: Final = 1 << 20
 """Early acknowledgements begin only if the entries that wait for the apply thread have at most this size in total. Once
-begun, they continue until the thread's pause or commit ends. Without this limit, writers could add more puts during
-each commit than the thread applies before the next one, and reads would wait for seconds.
+begun, they continue until the thread changes the state again. Without this limit, writers could add more puts during
+each database commit than the thread applies before the next commit, and reads would wait for seconds.
 """
 
 _parse_batch = store_pb2.CommandBatch.FromString
@@ -123,7 +123,8 @@ class EarlyAcks:
             batches = self._forecast.responses(self._unapplied)
             for batch in batches:
                 self._acked[batch.sequence] = batch.answers
-            # A later forecast can know fewer leases, and then ends before puts that are already acknowledged.
+            # Never lower the index: a new forecast might know fewer leases than the previous one, and then stop at a
+            # put that was already acknowledged.
             self._acked_index = max(self._acked_index, self._forecast.index)
         finally:
             self._state_lock.release()
@@ -211,7 +212,7 @@ class PutForecast:
         self._origins: dict[int, Origins] = {}
         self._sessions: dict[int, _SessionForecast] = {}
         self._is_blocked = False
-        """Whether an entry has an unpredictable result, on which all later ones might depend."""
+        """Whether prediction has stopped at an unpredictable entry, on which later results might depend."""
 
     def responses(self, entries: Reversible[Entry]) -> list[AppliedBatch]:
         """Return the responses that have become known since the last call, but only for batches of this node's clients.

@@ -1,8 +1,8 @@
 """Computes hashes of the whole state, one at a time, with which the nodes can be compared.
 
 A hash takes about two seconds per million keys. It occupies a thread and keeps a view of the state open, which prevents
-LMDB from reusing pages. Callers that want the same revision share a computation, unless it has begun already: it might
-then lack the latest writes.
+LMDB from reusing pages. Callers that want the same revision share a computation. A caller never joins a computation
+that has already begun, because its result might lack the latest writes.
 """
 
 from __future__ import annotations

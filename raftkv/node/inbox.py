@@ -38,7 +38,7 @@ class Inbox:
             self._loop.call_soon_threadsafe(self._run)
 
     def deliver(self, event: Any) -> None:
-        """Add an event, and process it at once or after those in progress. Event loop only."""
+        """Add an event and process it at once or, if events are being processed, after them. Event loop only."""
         self._events.append(event)
         self.wake_now()
 

@@ -148,7 +148,7 @@ class Node:
         self._retention = LogRetention(config.entries_retained, config.log_bytes_retained)
         self._ticker = Ticker(config.tick_s, self.inbox.wake_now)
         self._leader_change = asyncio.Event()
-        """Set and replaced at each change of the leader, and set when the node stops."""
+        """Set when the leader changes, and then replaced by a new event. It is also set when the node stops."""
         self._pending_members = PendingMembers()
         self._hashes = Hashes(self._prepare_hash, failed=lambda error: self.inbox.post(Failed(error)))
         self._leases = LeaseClock(raft, tick_ms=1000 * config.tick_s)
@@ -158,7 +158,7 @@ class Node:
         self._has_stopped = False
         self._last_term = raft.last_term
         self.on_new_term: Callable[[], None] = lambda: None
-        """Called when the log ends in another term, before any message that depends on this term is sent."""
+        """Called when the term of the last log entry changes, before any message that depends on this term is sent."""
 
     def start(self, *, log_writer: LogPort, transport: TransportPort, applier: ApplierPort, snapshot_dir: Path) -> None:
         """Start ticking. Snapshots for other nodes are created in `snapshot_dir`."""
@@ -315,13 +315,15 @@ class Node:
         self._raft.require_log(term, index)
 
     def campaign_if_alone(self) -> None:
-        """The only voter need not wait for an election timeout."""
+        """Campaign at once if this node is the only voter, instead of waiting for an election timeout."""
         if self._is_alone:
             self._raft.campaign()
         self.inbox.wake()
 
     def mark_term(self) -> None:
-        """As the leader, append the mark of this term again, for members that have applied it with an earlier release."""
+        """As the leader, append the term's mark (`raftkv.lineage`) again. Members that ran an earlier release when they
+        applied the first mark have not recorded it.
+        """
         self._raft.mark_term()
         self.inbox.wake()
 
@@ -360,8 +362,9 @@ class Node:
     def _spare_ticks(self) -> int:
         """Number of ticks for which this node can sleep unless an event arrives earlier."""
         if self._ticker.is_planned and self._raft.role is not RoleName.LEADER:
-            # Several events within one tick show that a follower is busy. Planning again at each event would take
-            # longer than one more tick. An idle leader receives several responses to its heartbeats within one tick.
+            # The timer was already set during this tick, so this follower is busy. Waking at the next tick is cheaper
+            # than computing the sleep time after every event. This does not apply to a leader, which receives several
+            # heartbeat responses within one tick even when it is idle.
             return 1
         is_watching = self._monitor is not None and self._monitor.is_watching
         if is_watching or not self._requests.is_idle or self._applier.given_index != self._raft.applied_index:
@@ -501,8 +504,8 @@ class Node:
             self._snapshots.reconsider(self.removed)
 
     def _take_snapshot(self, message: InstallSnapshot, path: Path) -> None:
-        """Offer a received snapshot to the Raft core. While another one is being installed, it is deleted instead, and
-        the leader sends it again if necessary.
+        """Offer a received snapshot to the Raft core. If an earlier snapshot is still being installed, delete the new
+        one instead; the leader sends it again if necessary.
         """
         if self._saves.is_holding:
             self._snapshots.remove(path)

@@ -78,7 +78,9 @@ def unapplied_entries(machine: StateMachine, base: SnapshotMeta, entries: Sequen
 
 
 def _raised(hard_state: HardState, base: SnapshotMeta) -> HardState:
-    """Return a hard state with at least the term of `base`. A vote in a later term stays: it might have been sent."""
+    """Return a hard state whose term and commit index are at least those of `base`. The vote is kept unless the term
+    rises, because it might have been sent already.
+    """
     if base.term > hard_state.term:
         return HardState(base.term, NO_NODE, base.index)
     return HardState(hard_state.term, hard_state.vote, max(hard_state.commit_index, base.index))

@@ -25,7 +25,7 @@ from raftkv.raft.types import NodeId, SnapshotMeta
 
 OUTGOING_FILE = "outgoing.snapshot"
 FREE_BYTES_MIN = 16 << 20
-"""A snapshot is copied only if this number of bytes then stays free for the next segment of the log."""
+"""A snapshot is created only if this many bytes stay free afterwards, for the next segment of the log."""
 RETRY_S = 1.0
 """Delay before the next attempt to copy a snapshot after a copy has failed, for example because the disk is full."""
 
@@ -93,7 +93,7 @@ class SnapshotSender:
         return min(indexes, default=None)
 
     def peer_lost(self, node: NodeId) -> None:
-        """Keep no more entries for a follower whose connection has ended."""
+        """Stop retaining log entries for a follower whose connection has ended."""
         self._catching_up.pop(node, None)
 
     def send_to(self, node: NodeId) -> None:

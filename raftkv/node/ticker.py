@@ -15,9 +15,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 LATE_TICKS_MAX = 1
-"""After a stall, only a few ticks are counted: the planned ones, and at most this number of missed ticks."""
+"""After a stall, the ticks for which the node planned to sleep are counted, plus at most this many missed ticks."""
 EARLY = 1e-3
-"""A timer can fire early because of rounding. Up to this fraction of a tick, the tick counts anyway."""
+"""A timer can fire early because of rounding. The tick still counts if it is early by at most this fraction."""
 
 
 @dataclass(slots=True)

@@ -1,8 +1,8 @@
 """Access to the tie-breaker, a small record outside the cluster. `raftkv.raft.tie_breaker` has the rules for its use.
 
-A record is identified by an address and a random ID, both in the member table. It acts like a voter, so only a
-MEMBERSHIP entry can change them. A node does not use the tie-breaker while its log has such an entry that might be
-uncommitted. The two halves of a partitioned cluster therefore never use different records.
+A record is identified by an address and a random ID, both in the member table. The record acts like a voter, so only a
+MEMBERSHIP entry can change its address or ID. A node does not use the tie-breaker while its log has such an entry that
+might be uncommitted. The two halves of a partitioned cluster therefore never use different records.
 
 A leader sets up a new record in this order:
 
@@ -107,7 +107,7 @@ class TieBreaker:
         """Why the tie-breaker's record cannot be read; empty if it can."""
 
     def explain(self, trace: Iterable[TraceEvent]) -> None:
-        """Log whether half of the voters may continue alone, or, once, why the tie-breaker cannot be used."""
+        """Log a won tie-break, or the reason why a tie cannot be broken. A repeated reason is logged only once."""
         for event in trace:
             match event:
                 case TieBreakAnswered(term, half) if event.is_won:
@@ -125,7 +125,9 @@ class TieBreaker:
         self.look()
 
     def look(self) -> None:
-        """Read the record now: at the start, and when the member table might name another one."""
+        """Read the record now, or send the waiting request, unless a write is in progress. The node calls this when it
+        starts, and when the member table might name another record.
+        """
         if not self._is_writing:
             self._begin()
 

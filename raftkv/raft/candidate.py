@@ -1,9 +1,9 @@
 """The two roles of a node that wants to lead: a pre-candidate asks whether it would get votes, a candidate requests
 them.
 
-PreVote (dissertation §9.6) ensures that a node raises the term only if it can win. It cannot, for example, if it is cut
-off, was removed, or lacks log entries. A candidate counts its own vote only after that vote is on disk. If exactly half
-of the voters support a node, the tie-breaker can decide the election (`tie_breaker`).
+PreVote (dissertation §9.6) ensures that a node raises the term only if it can win. A node cannot win if, for example,
+it is cut off, was removed, or lacks log entries. A candidate counts its own vote only after that vote is on disk. If
+exactly half of the voters support a node, the tie-breaker can decide the election (`tie_breaker`).
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from raftkv.raft.types import NodeId, Proposal
 
 
 class _Campaign:
-    """Counts votes for both roles. The node knows no leader, so it refuses client requests."""
+    """Base class of both roles, which counts the votes. Without a known leader, client requests are refused."""
 
     __slots__ = ("_votes",)
     wants_flush = False
     prize: ClassVar[Transition]
-    """Change of this node's role after a majority of the voters has voted for this node."""
+    """The transition that follows when a majority has voted for this node."""
     is_pre_vote: ClassVar[bool]
 
     def __init__(self) -> None:
@@ -174,8 +174,7 @@ class Candidate(_Campaign):
         state.trace(TieBreakAnswered(state.term, wanted.half, state.tie_breaker))
         if state.tie_breaker == wanted:
             return ToLeader(wanted.half)
-        # The content of the tie-breaker's record has changed. If the new content of the record still allows this node
-        # to win, send another request to the tie-breaker.
+        # The request has failed. Ask again if the record's current content still allows this node to win.
         self._on_tie(state)
         return None if self._asked or state.tie_breaker is None else ToFollower(state.term)
 

@@ -30,7 +30,7 @@ class Connectivity:
     def __init__(self, timeout_ticks: int) -> None:
         self._ticks = 0
         self.leaderless_ticks = -4 * timeout_ticks
-        """Ticks since this node last had a leader. Negative at first, because the others might also be starting."""
+        """Ticks since this node last had a leader. It starts below zero, to give the other nodes time to start."""
         self._reporting_leader = NO_NODE
         self._reported_since_tick = 0
         self._leader_reports_silence = False
@@ -42,8 +42,8 @@ class Connectivity:
         self._last_contacts[node] = (self._ticks, has_other_leader)
 
     def leader_reports(self, leader: NodeId, *, receiver_is_silent: bool, timeout_ticks: int) -> None:
-        """Record whether the leader receives this node's messages. A negative report counts only after half an election
-        timeout, because a new leader might not have received any yet.
+        """Record whether the leader receives this node's messages. A report that it does not counts only after half an
+        election timeout, because a new leader might not have received any response yet.
         """
         if not receiver_is_silent or leader != self._reporting_leader:
             self._reporting_leader = leader if receiver_is_silent else NO_NODE
@@ -66,8 +66,7 @@ class Connectivity:
         self._ticks += ticks
         self.leaderless_ticks = 0 if leader else self.leaderless_ticks + ticks
         if leader != self._reporting_leader:
-            # If the previous leader reported that it received no messages from this node, this report no longer counts,
-            # because the leader has changed.
+            # A report of silence counts only while its sender is the leader.
             self._reporting_leader, self._leader_reports_silence = NO_NODE, False
         if self._leader_reports_silence:
             self.is_cut_off = True

@@ -11,13 +11,15 @@ mistake its own stall for a failure of others.
 from __future__ import annotations
 
 GAPS_IN_TIMEOUT = 2
-"""The timeout is at least this multiple of the longest recent silence. Even a delay of more than two heartbeat
-intervals, which a busy host can cause, should not lengthen it.
+"""The timeout is at least this multiple of the longest recent silence. The factor is small, so that a silence of a
+little more than two heartbeat intervals, which a busy host can cause, does not lengthen the timeout.
 """
 STRETCH_MAX = 2
 """The timeout grows to at most this multiple of the configured one, so that outages stay short on slow hosts."""
 WINDOW_TIMEOUTS = 50
-"""Length of a window, in configured timeouts. The longest silence in a window counts until the next one ends."""
+"""Length of an observation window, in configured timeouts. The election timeout depends on the longest silence in the
+current window and the previous one.
+"""
 
 
 class ElectionTimeout:

@@ -27,8 +27,8 @@ from raftkv.raft.trace import LeaderResigned
 from raftkv.raft.types import NO_NODE, NodeId, Proposal
 
 HEARTBEAT_DELAY_TICKS: Final = 2
-"""A normal heartbeat is up to this many ticks late. A follower sleeps that much longer, so that the heartbeat wakes it
-before its own timer does.
+"""Number of ticks by which a heartbeat is normally late at most. An idle follower sleeps for the heartbeat interval
+plus this delay, so that the heartbeat wakes it before its own timer does.
 """
 
 
@@ -131,7 +131,7 @@ class Follower:
 
     def _refuse_append(self, state: State, message: AppendRequest) -> None:
         """Reject an append request that does not match this log. The response names the last entry whose term is at
-        most that in the request, because the two logs might match up to there.
+        most the request's `prev_term`, because the two logs might match up to that entry.
         """
         agree = state.log.last_index_of_term_at_most(message.prev_index, message.prev_term)
         agree = max(agree, state.log.commit_index)

@@ -138,7 +138,7 @@ class Leader:
         return self._continue_with(state, {node for node in active if self._match_index(state, node) > commit_index})
 
     def seal_tie_breaker(self, state: State) -> None:
-        """Store the term in the tie-breaker's record after its first commit, without waiting for the answer."""
+        """Ask to seal the tie-breaker's record once an entry of this term is committed (`tie_breaker`, rule 8)."""
         if state.has_committed_in_term and state.tie_breaker is not None:
             state.outbox.tie_break = seal(state.tie_breaker, state.term)
 
@@ -151,7 +151,7 @@ class Leader:
         return interval_ticks - self._heartbeat_elapsed
 
     def ticks_missed(self, count: int) -> None:
-        """Send the next heartbeat that much earlier, because the followers' election timers kept running."""
+        """Send the next heartbeat `count` ticks earlier, because the followers' election timers kept running."""
         self._heartbeat_elapsed += count
 
     def _note_quorum_silence(self, state: State, silent_ticks: int) -> None:
@@ -389,7 +389,7 @@ class Leader:
         return None
 
     def _resign(self, state: State, cause: Loss) -> Transition:
-        """Step down and tell the followers, which might receive this leader's messages although it misses theirs."""
+        """Step down and tell the followers. They might still receive messages even if their responses are lost."""
         self.replication.send_resignations(state)
         return ToFollower(state.term, cause=cause)
 

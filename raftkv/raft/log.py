@@ -112,7 +112,8 @@ class Log:
         return self.base_index if self.base_term <= term else self.base_index - 1
 
     def first_new(self, entries: Sequence[Entry]) -> int:
-        """Return the position of the first entry that this log lacks, or has with another term; else `len(entries)`.
+        """Return the position of the first of `entries` that this log lacks or has with another term. If there is no
+        such entry, return `len(entries)`.
 
         Existing entries are removed only if they conflict with the leader's (Raft paper §5.3). A delayed append request
         must not remove newer entries that already match.
@@ -125,7 +126,6 @@ class Log:
         return len(entries)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Append entries."""
         last_index, last_term = self.last_index, self.last_term
         total_bytes = self._bytes_up_to[-1]
         for entry in entries:

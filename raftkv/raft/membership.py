@@ -57,7 +57,7 @@ def leave_joint(current: Membership) -> Membership:
 
 
 class MembershipHistory:
-    """The configuration at the start of the log, and those of its MEMBERSHIP entries. The last is in effect."""
+    """The membership at the start of the log, and those of the later MEMBERSHIP entries. The last is in effect."""
 
     __slots__ = ("_steps", "current")
 

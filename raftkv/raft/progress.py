@@ -73,16 +73,18 @@ class Progress:
     commit_sent: int = 0
     """The highest commit index sent to the follower."""
     match_advanced_tick: int = 0
-    """Tick at which `match_index` last advanced, or an empty append request last asked for it."""
+    """Tick at which `match_index` last advanced, or the leader last sent an empty append request to check it."""
     acked_round: int = 0
     """The latest heartbeat round that the follower acknowledged."""
     removed_at_index: int = 0
-    """Index of the entry that removes this member, or 0. The leader sends to it until `has_learned_removal`."""
+    """Index of the entry that removes this member, or 0. The leader keeps replicating to the member until
+    `has_learned_removal` is true.
+    """
     removed_tick: int = 0
 
     @property
     def has_learned_removal(self) -> bool:
-        """Whether the follower has the entry that removes it, and has received its commit."""
+        """Whether the follower has the entry that removes it, and was sent a commit index that covers this entry."""
         return 0 < self.removed_at_index <= min(self.match_index, self.commit_sent)
 
     @property
@@ -96,7 +98,9 @@ class Progress:
                 return True
 
     def needs_append(self, last_index: int, commit_index: int) -> bool:
-        """Whether the follower might lack entries up to the leader's `last_index`, or its `commit_index`."""
+        """Whether the leader might have to send an append request, because the follower might lack entries or the
+        latest commit index. The arguments are the leader's own indexes.
+        """
         return (
             self.next_index <= last_index
             or self.commit_sent < commit_index

@@ -83,12 +83,12 @@ class Raft:
         )
         self._roles = Roles(self._state)
         self._soft_state = self._roles.soft_state
-        """The soft state that the caller knows."""
+        """The soft state that was last reported to the caller."""
 
     # Inputs
 
     def tick(self, ticks: int = 1) -> None:
-        """Advance the time. One call may pass up to `spare_ticks` ticks, because no timeout ends before the last."""
+        """Advance the time. One call may pass up to `spare_ticks` ticks, because no timeout can expire earlier."""
         state, was_cut_off = self._state, self.is_cut_off
         state.tick(ticks)
         if state.connectivity.is_cut_off != was_cut_off:
@@ -96,7 +96,9 @@ class Raft:
         self._roles.change_role(self._roles.role.tick(state, ticks))
 
     def ticks_missed(self, count: int) -> None:
-        """Report ticks that this node missed in a stall. They advance the next heartbeat, but no timeout."""
+        """Report ticks that this node missed in a stall. They count towards the next heartbeat, but not towards any
+        timeout.
+        """
         if isinstance(self._roles.role, Leader):
             self._roles.role.ticks_missed(count)
 
@@ -200,7 +202,7 @@ class Raft:
             self._roles.change_role(self._roles.role.peer_stopped(self._state))
 
     def peer_connected(self, node: NodeId) -> None:
-        """Report that the process of another node runs, because this node has a new connection to it."""
+        """Report that a peer's process is running, because this node has a new connection to it."""
         self._state.stopped.discard(node)
 
     def tie_breaker_read(self, record: TieBreakerRecord | None) -> None:
@@ -233,7 +235,9 @@ class Raft:
         self._state.severity = severity
 
     def saved(self, mark: SavedMark) -> None:
-        """Report that a save is durable. So must all earlier ones be, with their `messages_after_save` sent."""
+        """Report that a save is durable. All earlier saves must already be durable, and their `messages_after_save`
+        must have been sent, like those of this save.
+        """
         state = self._state
         state.log.saved_to(state.saves.completed(mark))
         role = self._roles.role

@@ -1,7 +1,7 @@
 """Linearizable reads that append nothing to the log (ReadIndex, dissertation §6.4).
 
-When a read arrives, the leader records its commit index. The read may use the state at this index if the node was still
-the leader afterwards, which a quorum proves by answering a later heartbeat. Heartbeat rounds are therefore numbered
+When a read arrives, the leader records its commit index. The read may use the state at this index once a quorum has
+answered a later heartbeat, which proves that the node was still the leader. Heartbeat rounds are therefore numbered
 within a term, and followers return the number. All reads between two calls of `Raft.ready()` share the next round.
 
 A new leader might not know yet that some entries are committed, although the previous leader has already applied them.
@@ -18,7 +18,7 @@ from raftkv.raft.types import NodeId
 
 @immutable
 class PendingRead:
-    """A read that the node `origin` has requested, which can be the leader itself."""
+    """A read that the node `origin` has requested. `origin` can be the leader itself."""
 
     origin: NodeId
     context: int

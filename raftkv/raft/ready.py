@@ -82,6 +82,8 @@ class Ready:
     snapshots_wanted: tuple[NodeId, ...] = ()
     soft_state: SoftState | None = None
     proposals_rejected: bool = False
-    """A leader refused forwarded proposals. After a delay, the caller should repeat all without a result."""
+    """Whether a leader refused forwarded proposals. After a delay, the caller should repeat all proposals that have no
+    result yet.
+    """
     tie_break: TieBreak | None = None
     trace: tuple[TraceEvent, ...] = ()

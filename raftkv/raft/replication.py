@@ -1,7 +1,7 @@
 """Replication of the leader's log: appends, heartbeats, and their responses, with one `Progress` for each follower.
 
-A response causes no append request at once. `flush` sends them once per `Ready`, so that each follower gets all new
-entries in one message.
+New entries are not sent as soon as a response arrives. `flush` sends them once per `Ready`, so that each follower gets
+all new entries in one message.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ class Replication:
     def sync_members(self, state: State) -> None:
         """Update the `Progress` objects after a membership change. New members start in the PROBE state.
 
-        For up to one election timeout, the leader still tries to send a removed member its removal. With this entry,
-        the member has the results of all its proposals, and stops.
+        A removed member keeps its `Progress` for up to one election timeout, so that it can still receive the entry
+        that removes it. After applying this entry, the member has the results of all its proposals, and stops.
         """
         old = self._progress
         members = [node for node in state.membership.members if node != state.node_id]
@@ -94,9 +94,10 @@ class Replication:
         return active
 
     def best_successor(self, state: State, *, severity_below: int | None = None) -> NodeId:
-        """The healthiest voter that responds, and among equals the one with the highest match index; 0 if none does.
+        """Return the healthiest voter that responds, or 0 if none responds. The highest match index breaks a tie.
 
-        With `severity_below`, only up-to-date followers count that have reported a lower severity in this term.
+        With `severity_below`, a follower qualifies only if it is in the REPLICATE state and has reported a lower
+        severity in this term.
         """
         active = self.active_nodes(state)
         candidates = [
@@ -157,9 +158,10 @@ class Replication:
             self._send_append(state, node, progress, empty=True)
 
     def read_confirmers(self, state: State, requesters: Collection[NodeId]) -> list[NodeId]:
-        """Followers that should confirm the waiting reads: those that requested them, and as many as a quorum needs.
+        """Return the followers that should confirm the waiting reads: those that requested the reads, and enough others
+        to form a quorum.
 
-        The leader asks the same ones each time, so that the others have less to do.
+        The leader prefers the followers that answered the latest round, so that the rest have less to do.
         """
         chosen = [node for node in self._progress if node in requesters]
         others = [node for node in self._progress if node not in requesters]
@@ -206,9 +208,7 @@ class Replication:
         if progress.next_index <= log.base_index:
             progress.become_snapshot()
             if progress.removed_at_index:
-                # Send nothing to this member, because it was removed from the cluster, and lacks entries that were
-                # already compacted. Only a snapshot could replace the compacted entries, but a removed member gets no
-                # snapshot.
+                # A removed member gets no snapshot.
                 return
             state.outbox.snapshots_wanted += (node,)
             return
@@ -263,7 +263,7 @@ class Replication:
         self._leave_snapshot(node, index)
 
     def snapshot_failed(self, node: NodeId) -> None:
-        """Wait for a heartbeat response before the next attempt, which could otherwise repeat for a dead node."""
+        """Wait for a heartbeat response before sending a snapshot again, to avoid endless attempts for a dead node."""
         self._leave_snapshot(node, 0)
 
     def _leave_snapshot(self, node: NodeId, index: int) -> None:

@@ -58,7 +58,9 @@ class Roles:
     # Terms and votes
 
     def _on_higher_term(self, message: Message) -> bool:
-        """Handle a later term (Raft paper §5.1). Returns False for a vote request while this node has a leader."""
+        """Handle a message with a later term (Raft paper §5.1). Returns False if the message must be ignored, because
+        it requests a vote while this node has a leader.
+        """
         state = self.state
         match message:
             case PreVoteRequest() | PreVoteResponse(granted=True):
@@ -73,7 +75,7 @@ class Roles:
         return True
 
     def _on_lower_term(self, message: Message) -> None:
-        """Ignore a message of an earlier term, but tell some senders the current one."""
+        """Handle a message with an earlier term. Most requests get a response, and most responses are ignored."""
         state = self.state
         match message:
             case AppendRequest() | HeartbeatRequest() | InstallSnapshot():
@@ -167,8 +169,7 @@ class Roles:
         waits_already = isinstance(self.role, Follower) and term == state.term and state.leader == NO_NODE
         if not waits_already:
             if isinstance(self.role, Leader):
-                # While this node was the leader, it did not count the ticks for its election timeout, so the count
-                # begins at zero.
+                # A leader does not run the election timer, so restart it.
                 state.election_elapsed_ticks = 0
             self._enter(Follower())
         if term > state.term:

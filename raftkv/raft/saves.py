@@ -52,11 +52,15 @@ class Saves:
         return len(self._in_flight)
 
     def tick(self, commit_index: int) -> None:
-        """Allow one save per tick that has only a new commit index. Every other save contains it anyway."""
+        """Schedule a save if the commit index has advanced since the last save. Every save contains the commit index,
+        so this limits saves that contain nothing else to one per tick.
+        """
         self.is_commit_due = commit_index > self._handed_out.commit_index
 
     def take(self, log: Log, term: int, vote: NodeId, ready: Ready) -> Save | None:
-        """Return the save for `ready`, if it needs one. Messages that wait for earlier saves need an empty one."""
+        """Return the save for `ready`, or None if it needs none. `messages_after_save` always get a save, even an empty
+        one, so that they wait for the earlier saves.
+        """
         before = self._handed_out
         entries = log.take_unsaved()
         must_sync = bool(entries) or ready.install is not None or term != before.term or vote != before.vote

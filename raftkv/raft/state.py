@@ -39,7 +39,7 @@ class ToFollower:
     cause: Loss = Loss.REFUSED
     """Why this node is no longer the leader or a candidate, if it was one. Only the trace uses it."""
     by: NodeId = NO_NODE
-    """The node whose message caused the change of role. The trace contains the ID of this node."""
+    """The node whose message caused the change of role. Only the trace uses it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,10 +125,11 @@ class State:
 
     @property
     def may_campaign(self) -> bool:
-        """Whether this node has a vote, or lost it in a membership change that might not be committed.
+        """Whether this node is a voter, or lost its vote in a membership change that might not be committed.
 
-        No other node might have the entry that removes this node. The remaining voters might then need it for a
-        majority, so it must campaign, but does not count its own vote (dissertation §4.2.2).
+        In the second case, this node might be the only one that has the entry with the change. The other voters might
+        then be unable to elect a leader without it. It must therefore campaign, but does not count its own vote
+        (dissertation §4.2.2).
         """
         return self.memberships.is_voter_since(self.log.commit_index, self.config.node_id)
 
@@ -156,7 +157,7 @@ class State:
 
     @property
     def election_timed_out(self) -> bool:
-        """Whether this node should campaign. An unhealthy one waits longer, but not forever."""
+        """Whether this node should campaign. An unhealthy node waits `UNHEALTHY_DELAY_TIMEOUTS` more timeouts."""
         timeout_ticks = self.timeout_ticks
         delay_ticks = UNHEALTHY_DELAY_TIMEOUTS * timeout_ticks if self.severity else 0
         return self.election_elapsed_ticks >= timeout_ticks + self.election_offset_ticks + delay_ticks
@@ -219,8 +220,8 @@ class State:
 
         All followers notice a leader's failure at the same time. They therefore wait for different times, in order of
         rank, so that the first usually wins before the second starts. Each waits at least two ticks longer than the
-        election timeout, because the other voters reject candidates until then. A few random ticks separate nodes with
-        equal ranks.
+        election timeout, because the other voters reject candidates until their own timeout has expired. A few random
+        ticks separate nodes with equal ranks.
 
         Without a known leader, the random addition is up to one full election timeout (Raft paper §9.3). After a lost
         pre-vote, which disturbs no other node, the wait is half as long as after a lost vote.

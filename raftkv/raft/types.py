@@ -21,8 +21,8 @@ class EntryKind(IntEnum):
     """The kind of a log entry. A node stops at an unknown kind, which a newer version has written."""
 
     NOOP = 0
-    """The first entry of a leader's term (Raft paper §8), which commits those of earlier terms with it. `data` is the
-    leader's `RaftConfig.term_mark`.
+    """The first entry of a leader's term (Raft paper §8). Committing it also commits the entries of earlier terms.
+    `data` is the leader's `RaftConfig.term_mark`.
     """
     COMMANDS = 1
     """`data` is a batch of commands for the state machine. The core does not read it."""

@@ -43,7 +43,9 @@ _ETCDS: Final = "member"
 """A directory with this subdirectory is a data directory of etcd."""
 _FORMAT_FILE_BYTES_MAX: Final = 64 * 1024
 RUNS_KEPT: Final = 256
-"""Number of runs whose ids are kept. A peer that has not seen any of these runs can only compare their number."""
+"""Number of run ids that are kept. A *run* lasts from opening the directory to closing it. A peer that has seen none of
+these runs can only compare incarnations.
+"""
 
 RandomBytes = Callable[[int], bytes]
 
@@ -188,7 +190,7 @@ class DataDir:
             self._description = _create(self.path, description, wal_options, self.files, os.urandom)
 
     def change_owner(self, identity: Identity) -> None:
-        """Give the directory of a member that never started to another one. Raises DataDirError if the disk fails."""
+        """Assign the directory to another member, if its owner never started. Raises DataDirError if the disk fails."""
         self._replace(replace(self._description, identity=identity))
 
     @staticmethod

@@ -19,7 +19,9 @@ class FileSystem(Protocol):
     """
 
     def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
-        """Open a file for reading and writing. With `is_synced`, each `write` is durable, and faster than a `sync`."""
+        """Open a file for reading and writing. With `is_synced`, each `write` is durable when it returns, which is
+        faster than a `write` followed by a `sync`.
+        """
         ...
 
     def close(self, handle: int) -> None: ...

@@ -5,8 +5,9 @@
 
 The flight record explains failures, so it must work during them, and never cause one. `append` only queues a line. If
 the disk hangs, only the thread waits; if it is full or broken, the thread tries again later. The newest lines are
-always in memory. Lines are written at once, so they survive the end of the process, but synced a second later, because
-a sync during a failover would delay that of the log. Readers skip lines that a crash has cut.
+always in memory. Lines are written at once, so they survive the end of the process. They are synced a second later,
+because a sync during a failover would delay the syncs of the write-ahead log. Readers skip lines that a crash has left
+incomplete.
 """
 
 from __future__ import annotations
@@ -29,11 +30,13 @@ DIRECTORY: Final = "flight"
 SEGMENT_BYTES_MAX: Final = 1024 * 1024
 SEGMENTS_MAX: Final = 2
 LINE_BYTES_MAX: Final = 32 * 1024
-"""A longer line is cut off, so readers skip it. The longest lines name all members several times."""
+"""A longer line is truncated, which makes readers skip it. The limit is high, because some events list all members
+several times.
+"""
 QUEUE_LINES_MAX: Final = 8192
 """While the disk hangs or is full, the oldest waiting lines beyond this number are dropped."""
 BATCH_BYTES_MAX: Final = 64 * 1024
-"""Maximum size of one write, by which a segment can exceed its limit."""
+"""Maximum size of one write. A segment is checked only before a write, so it can exceed its limit by this much."""
 SYNC_AFTER_S: Final = 1.0
 RETRY_S: Final = 5.0
 """Delay after a disk error before the next attempt to write, unless a new line arrives earlier."""
@@ -45,7 +48,7 @@ log = logging.getLogger("raftkv.storage")
 def read_lines(data_dir: Path, files: FileSystem = OS_FILES) -> list[bytes]:
     """Read the flight record of a data directory, oldest line first, also while its node runs.
 
-    The last line might be incomplete, and after a power failure others, too.
+    The last line might be incomplete. After a power failure, other lines might be incomplete, too.
 
     Raises:
         StorageError: the flight record does not exist, or cannot be read.
@@ -106,7 +109,7 @@ class FlightFile:
         self._thread = threading.Thread(target=self._run, name="flight-record", daemon=True)
 
     def open(self) -> list[bytes]:
-        """Start the thread, and return the lines of earlier runs, oldest first. If they cannot be read, log that."""
+        """Start the thread, and return the lines of earlier runs, oldest first. A read error is only logged."""
         try:
             self._files.mkdir(self._directory)
             self._begin_after(_segments(self._directory, self._files))
@@ -192,7 +195,9 @@ class FlightFile:
                 return
 
     def _next_batch(self) -> tuple[list[bytes], bool]:
-        """Wait for lines to write, a due sync, or the close. The returned lines stay queued until they are written."""
+        """Wait until there are lines to write, a sync is due, or the file is closing. Returns the next lines, which
+        stay queued until they are written, and whether the file is closing.
+        """
         with self._news:
             while not self._queue and not self._is_closing:
                 wait_s = None if self._sync_at is None else self._sync_at - time.monotonic()
@@ -210,7 +215,9 @@ class FlightFile:
             return batch, self._is_closing
 
     def _forget(self, written: int) -> None:
-        """Remove written lines from the queue. Those that newer lines pushed out during the write are not lost."""
+        """Remove written lines from the queue. If the queue overflowed during the write, `append` has already dropped
+        some of them and counted them as lost, so `lost_count` is corrected.
+        """
         with self._news:
             pushed_out = min(written, self.lost_count - self._lost_before)
             self.lost_count -= pushed_out
@@ -260,7 +267,9 @@ class FlightFile:
             self._files.sync(self._handle)
 
     def _give_up_handle(self) -> None:
-        """Close the segment despite errors; the next write opens it again. After a failed sync, it might lack lines."""
+        """Close the segment, and only log errors. The next write opens it again. Lines whose sync failed might be
+        missing from it.
+        """
         handle, self._handle = self._handle, None
         if handle is not None:
             try:

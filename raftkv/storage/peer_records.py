@@ -14,8 +14,8 @@ the ids of its earlier runs, too. A comparison with the stored values shows what
 The file also has the peer URLs of the other members. A member whose state is damaged uses these URLs to find the other
 members.
 
-The records do not show a copy that was taken during the peer's last recorded run. `raftkv.server.lineage_guard`
-compares the logs for that.
+These records cannot detect a restored copy that was taken during the peer's last recorded run.
+`raftkv.server.lineage_guard` detects that case by comparing the logs.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class PeerRecords:
                 self._marks, self.urls = self._read()
 
     def mark_of(self, member: NodeId) -> DataMark | None:
-        """Return the data with which the member was last accepted; None if it was never accepted."""
+        """Return the mark with which the member was last accepted; None if it was never accepted."""
         return self._marks.get(member)
 
     def record_identity(self, member: NodeId, mark: DataMark, earlier_run_ids: Sequence[int] = ()) -> None:
@@ -132,9 +132,13 @@ class PeerRecords:
 
 
 def why_outdated(known: DataMark, mark: DataMark, earlier_run_ids: Sequence[int]) -> str:
-    """Return why the data `mark` does not continue the data `known`; an empty string if it does.
+    """Return why a peer's data is lost or outdated, or an empty string if it is not.
 
-    `earlier_run_ids` are the ids of the last runs before `mark`, oldest first. Earlier releases keep none.
+    Args:
+        known: the mark that was recorded when the peer was last accepted.
+        mark: the mark that the peer presents now.
+        earlier_run_ids: the ids of the peer's runs before its current run, oldest first. Empty if the peer runs an
+            older release of raftkv.
     """
     if mark.data_id != known.data_id:
         return "it has lost its data: it was a member with another data directory"

@@ -25,7 +25,7 @@ REASON_FILE: Final = "reason.txt"
 BY_HAND: Final = "an operator has set it aside"
 _PUTTING_BACK: Final = "putting-back"
 _DATA: Final = ("state", "snapshots", "wal", "peers.json", "force-new-cluster.done", REFUSAL_FILE, FORMAT_FILE)
-"""What to move, in this order, so that the data directory counts as damaged until all of it has moved."""
+"""The files to move. `FORMAT_FILE` is last, so that a partly moved data directory is recognized as damaged."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,12 +28,12 @@ _FILL_BYTES: Final = 512 * 1024
 a block of a file changes the metadata of the file system, and its sync takes twice as long.
 """
 _FILL_RECORD_BYTES_MAX: Final = 64 * 1024
-"""After a larger record, write no zeros, because writing them would take longer than they save."""
+"""No zeros are written after a record above this size, because that would cost more time than it saves."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class WalOptions:
-    """Raises ValueError when a value is out of range."""
+    """Settings of the log's files. Raises ValueError if a value is out of range."""
 
     segment_bytes: int = 16 * 1024 * 1024
     """Size of a segment file. A larger save gets a larger segment of its own."""
@@ -196,7 +196,8 @@ class Wal:
                 self._drop_segments()
 
     def compact(self, base: SnapshotMeta) -> None:
-        """Durably remove the entries up to `base`, if there are any. Segments without later ones are deleted or reused.
+        """Durably remove the entries up to `base`, if there are any. Segments that contain no later entries are deleted
+        or reused.
 
         Raises:
             DiskFullError: the disk has no space for a new segment.
@@ -289,13 +290,17 @@ class Wal:
             self._durable = self._tail
 
     def _leave_mark(self) -> None:
-        """Write an empty record, which proves that all before it was synced. Damage there is then no torn tail."""
+        """Write an empty record, which proves that all earlier records were synced. Recovery then reports damage in
+        them as corruption, instead of taking it for a torn tail.
+        """
         self._make_room(())
         self._write(())
         self._sync()
 
     def _begin_segment(self, first_record_bytes: int) -> None:
-        """Begin a new segment, which gets its name after its first record is synced. The previous one must be synced."""
+        """Begin a new segment, which gets its name after its first record is synced. The previous segment must already
+        be synced.
+        """
         sequence = self._segments[-1].sequence + 1 if self._segments else 1
         salt = self._new_salt()
         assert len(salt) == 8, f"a salt of {len(salt)} bytes"

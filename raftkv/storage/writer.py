@@ -1,7 +1,7 @@
 """The thread that writes the log. Saves that arrive during a write are written together, and share one sync.
 
-The event loop queues saves and never waits for the disk. They are acknowledged in order, and none after a failed write
-or sync. A watchdog reads `in_flight_since` to detect a slow disk.
+The event loop queues saves and never waits for the disk. Saves are acknowledged in order. After a failed write or sync,
+no further save is acknowledged. A watchdog reads `in_flight_since` to detect a slow disk.
 
 `WalQueue` writes the saves. `WalWriter` runs it on a thread, and the simulator in virtual time.
 """
@@ -90,9 +90,7 @@ class WalQueue:
                 return True
             self._wal.close()
         except BaseException as error:
-            # The function `failed` receives the error, and decides how the node reacts. The disk operation has ended
-            # with an error, so clear its start time. If the start time stayed set, the failed operation would look like
-            # one that still waits for a slow disk.
+            # Clear the start time, or the failed operation would look as if it still waited for a slow disk.
             self._in_flight_since = None
             try:
                 self._wal.close()

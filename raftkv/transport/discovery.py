@@ -10,8 +10,8 @@ connections. It therefore uses a newer member table from another node until its 
 shows whether the node was removed in the meantime.
 
 Anyone who can connect to the peer port can call these methods. If an unverified caller sends a newer table, the node
-asks its known members for theirs, and uses the unverified one only while one of them is not connected. It accepts the
-news of its own removal only from a known member that it has asked.
+asks its known members for their tables. It uses the unverified table only while some known member is not connected. It
+accepts the news of its own removal only from a known member that it has asked.
 """
 
 from __future__ import annotations
@@ -191,7 +191,8 @@ class Discovery:
         now = asyncio.get_running_loop().time
         began = now()
         while True:
-            # A host that is down takes the whole time limit, and must be called as soon as it is back.
+            # Count the interval from the start of the previous round. A call to a host that is down lasts until its
+            # timeout, and an additional pause would delay noticing that the host is back.
             await asyncio.sleep(began + ASK_EVERY_S - now())
             began = now()
             in_doubt, self._must_ask_again = self._must_ask_again, False
@@ -202,8 +203,9 @@ class Discovery:
                 self._on_newer()
 
     async def keep_calling(self, link: PeerLink) -> None:
-        """Ask a missing peer on this host for its member table as soon as its port is open again. If it has lost its
-        data, it might otherwise serve a new cluster until `keep_asking` reaches it.
+        """Wait until a dead peer on this host opens its port again, and then exchange member tables with it at once.
+
+        A peer that restarts without its data might otherwise serve as a new cluster until `keep_asking` reaches it.
         """
         while link in self._links() and not link.is_connected:
             if not await is_refused([link.address], ()):

@@ -1,4 +1,4 @@
-"""Detects that a peer's process has ended, and does not merely fail to respond.
+"""Distinguishes a peer whose process has ended from a peer that merely does not respond.
 
 The kernel refuses connections to a port on which no process listens. If a peer's stream broke and a new connection is
 refused, its process has ended. On loopback, the stream breaks 6 ms after SIGKILL, and the refusal follows 0.3 ms later.
@@ -60,7 +60,7 @@ async def _refuses(address: str) -> bool:
 
 
 async def _accepts(address: str) -> bool:
-    """Whether the server accepts a connection and keeps it open. Data also counts: gRPC's library sends some at once."""
+    """Whether the server accepts a connection and either keeps it open or sends data, as gRPC's library does at once."""
     try:
         async with asyncio.timeout(DIAL_WAIT_S):
             reader, writer = await asyncio.open_connection(*_split(address))

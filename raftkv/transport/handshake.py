@@ -45,7 +45,7 @@ class Histories(Protocol):
         """
 
     def is_known(self, hello: peer_pb2.Hello) -> bool:
-        """Whether the sender knows the recorded ID of its data, which other callers do not."""
+        """Whether the `Hello` has the data ID that was recorded for its sender. Other callers do not know this ID."""
 
     def conflict(self, claim: peer_pb2.Claim) -> str:
         """Return why a claim shows another history; otherwise an empty string."""
@@ -168,7 +168,9 @@ def version_known(hello: peer_pb2.Hello) -> int:
 
 
 def counts_as_removal(histories: Histories, claim: peer_pb2.Claim) -> bool:
-    """Whether this member must stop if a peer with this claim says that it was removed. A leftover member of another
-    history must not stop a cluster, but a cluster that serves after `--force-new-cluster` must.
+    """Whether this member must stop when a peer with this claim reports that this member was removed.
+
+    The report of a peer with another history counts only if that peer knows a leader. A leftover member therefore
+    cannot stop a working cluster, but a cluster that was restarted with `--force-new-cluster` stops its former members.
     """
     return claim.is_serving or not histories.conflict(claim)

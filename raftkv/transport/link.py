@@ -66,8 +66,8 @@ class PeerLink:
         self.error: str | None = "not connected yet"
         """Reason why no stream to the peer is open; None if a stream is open."""
         self.is_unverified = False
-        """Whether this node knows the peer only from the member table of an unverified caller. If an unverified peer
-        claims that this node was removed or has lost its data, the claim is ignored.
+        """Whether this node knows the peer only from the member table of an unverified caller. If such a peer reports
+        that this node was removed or has lost its data, the report is ignored.
         """
         self.version_known = 1
         """The highest cluster version that the peer supported at its last handshake."""
@@ -79,7 +79,6 @@ class PeerLink:
         """The peer's last description of its log; None if the peer runs an earlier release."""
         self._urgent: deque[Message] = deque()
         self._bulk: deque[Message] = deque()
-        """Queue of the messages in `_BULK`."""
         self._stream: PeerStream | None = None
         self._takes_packed = False
         self._sent_bytes = 0
@@ -126,7 +125,7 @@ class PeerLink:
             self.address = peer.dials[0]
 
     def try_other_address(self, *, is_verified: bool = False) -> None:
-        """Use the peer's next address after a failure; with `is_verified`, only from this node's own member table."""
+        """Switch to the peer's next address after a failure. With `is_verified`, skip `PeerAddress.elsewhere`."""
         peer = self.peer
         places = peer.dials if is_verified or not peer.elsewhere else (*peer.dials, peer.elsewhere)
         position = places.index(self.address) if self.address in places else -1

@@ -1,7 +1,8 @@
 """Fixed layouts for a single append request, heartbeat or response, which travel in the field `Frame.packed`.
 
-A lone write waits while these messages are encoded and decoded one after the other, and protobuf's library is slow for
-this. A packed message is one byte for its kind, followed by its fields. Sender and receiver are those of the stream.
+The latency of a single write includes encoding and decoding these messages one after the other, which is slow with
+protobuf's library. A packed message is one byte for its kind, followed by its fields. Sender and receiver are those of
+the stream.
 
     1  append request without entries    term, prev_index, prev_term, commit_index, is_notice
     2  append request with one entry     the same, and then the entry's commands; the entry has the request's term
@@ -9,7 +10,7 @@ this. A packed message is one byte for its kind, followed by its fields. Sender 
     4  heartbeat                         term, commit_index, read_round, receiver_is_silent
     5  heartbeat response                term, read_round, severity
 
-Numbers begin with the lowest byte. The severity has four bytes, other numbers eight, and a boolean one.
+Numbers are little-endian. The severity has four bytes, other numbers eight, and a boolean one.
 
 The layouts never change. Optional data goes into another field of the frame, or into a message that is not packed.
 

@@ -18,7 +18,9 @@ from raftkv.net.http2.hpack import Fields
 from raftkv.net.listeners.served import Served
 
 MESSAGE_BYTES_MAX: Final = REQUEST_BYTES_MAX + (8 << 20)
-"""Maximum size of a message from an identified peer: a megabyte of entries, plus one with the largest request."""
+"""Maximum size of a message from an identified peer. It allows for a megabyte of entries, plus an entry that contains
+the largest request.
+"""
 HELLO_BYTES_MAX: Final = 64 << 10
 """Maximum size of a message from a caller that is not identified yet. A `Hello` has only a few hundred bytes."""
 CLOSED: Final = "the connection was closed"
@@ -152,7 +154,6 @@ class PeerStream(Served):
         self.carrier.end(self, None)
 
     def send(self, message: bytes) -> None:
-        """Send a message."""
         if not self._is_open:
             self._is_open = True
             self.carrier.begin(self, HEADERS)
@@ -169,7 +170,6 @@ class PeerStream(Served):
         self._end(why)
 
     def close(self, why: str = CLOSED) -> None:
-        """Close the stream."""
         if self._is_dialed:
             self._send_last(TRAILERS_OK)
         else:

@@ -28,15 +28,16 @@ from raftkv.transport.thread_file import ThreadFile
 
 SNAPSHOT_PATH = PEER["InstallSnapshot"].path
 CHUNK_BYTES = 512 * 1024
-"""A snapshot is sent in chunks of this size, in bytes."""
 INCOMING_PREFIX = "incoming-"
 CHUNK_TIMEOUT_S = 30.0
-"""A receiver that does not read a chunk in this time has a hanging disk. TCP cannot detect that, because the receiver's
-host still accepts data.
+"""If the receiver reads no chunk for this long, its disk is assumed to hang. TCP cannot detect that, because the
+receiver's host still responds.
 """
 RESULT_TIMEOUT_S = 60.0
 STORED_BYTES_PER_S = 10_000_000
-"""Speed of the slowest supported disk. After the last chunk, the receiver syncs the file and reads it again."""
+"""Speed of the slowest supported disk. It extends the timeout for the result, because the receiver syncs and verifies
+the whole file after the last chunk.
+"""
 
 
 async def send_snapshot(

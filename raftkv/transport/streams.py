@@ -44,8 +44,8 @@ REFUSED_REDIAL_S: Final = 1.0
 """Delay after a peer has refused this node. It is long, because the reason rarely changes soon."""
 HELLO_WAIT_S: Final = 2.0
 KEEPALIVE_S: Final = 2.0
-"""A peer that is silent for this time gets a ping, and after the same time again its connection is closed. TCP alone
-would notice a dead connection only after minutes.
+"""A peer that is silent for this long gets a ping. If it stays silent for as long again, its connection is closed. TCP
+alone would notice a dead connection only after minutes.
 """
 
 
@@ -188,8 +188,9 @@ class Streams:
         await self._run(link, stream, first.hello)
 
     def _verify_divergence(self, hello: peer_pb2.Hello, why: str) -> None:
-        """Report a caller with another history if it is certainly a member. Otherwise, repeat the handshake at the
-        member's address, because anybody could have used its ID to stop this node.
+        """Handle a caller that has another history. If it is certainly the member that it claims to be, report the
+        divergence. Otherwise, repeat the handshake at that member's address, because anybody could have used the
+        member's ID to stop this node.
         """
         link = self._links.get(hello.sender)
         if link is None or not link.is_verified:
@@ -231,15 +232,19 @@ class Streams:
                 self._report_loss(link, reason)
 
     def announce(self, links: Iterable[PeerLink]) -> None:
-        """Send this member's claim to these peers, and compare it with their last claims."""
+        """Send this member's claim (the description of its log) to these peers. If a peer's last claim conflicts with
+        this member's log, close its stream instead.
+        """
         frame = peer_pb2.Frame(claim=self._histories.claim(is_short=True)).SerializeToString()
         for link in links:
             if link.stream is not None and self._compare(link, link.stream) and link.claim is not None:
                 link.stream.send(frame)
 
     def _compare(self, link: PeerLink, stream: PeerStream) -> bool:
-        """Return whether the peer's last claim fits this member's log. Otherwise, close the stream, so that the next
-        handshake decides with the whole lineages which member stops.
+        """Compare the peer's last claim with this member's log, and return whether they are compatible.
+
+        If they are, report this to `Histories`. If not, close the stream. The next handshake then compares the complete
+        lineages, and decides which member must stop.
         """
         if link.claim is not None and (why := self._histories.conflict(link.claim)):
             log.warning("closing the stream with %s: %s", link.name, why)

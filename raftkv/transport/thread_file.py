@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class ThreadFile:
-    """When the file is used for the first time, `open_file` is called on a worker thread."""
+    """A file that a worker thread opens on first use, by calling `open_file`."""
 
     def __init__(self, open_file: Callable[[], BinaryIO]) -> None:
         self._open = open_file

@@ -165,7 +165,7 @@ class FlightRecord:
         self.leader_since = 0.0
         """Time at which this node learned of the current leader; 0 if there is none."""
         self.failover_at = self.failover_s = 0.0
-        """Time of the last change of the leader, or 0; and how long this node was without a leader then."""
+        """Time of the last change of the leader (0 if there was none), and the seconds without a leader before it."""
         self._last_leader = NO_NODE
         self.since = next((at for line in earlier if (at := _moment_of(line))), wall())
         """Time of the oldest event that the flight record still contains."""
@@ -185,7 +185,9 @@ class FlightRecord:
         name_of: Callable[[NodeId], str],
         tie_breaker_trouble: Callable[[], str] = str,
     ) -> None:
-        """Set the Raft core to record. `tie_breaker_trouble` returns why the tie-breaker cannot be read, if so."""
+        """Set the Raft core whose events are recorded. `tie_breaker_trouble` returns why the tie-breaker's record
+        cannot be read, or an empty string.
+        """
         self._raft = raft
         self._tick_ms = tick_s * 1000
         self._ask_name = name_of
@@ -463,7 +465,9 @@ class FlightRecord:
         self._port.append(_encoded(event))
 
     def _times_again(self, kind: str, fields: Mapping[str, Any]) -> int | None:
-        """Return how many repetitions of an event were left out, or None if this one is left out, too."""
+        """Count an occurrence of an event. Returns None if it should not be written, and otherwise the number of
+        repetitions that were skipped since the event was last written.
+        """
         now = self._clock()
         key = _encoded({"": kind, **{n: v for n, v in fields.items() if n not in _VOLATILE}}).decode()
         repeat = self._repeats.pop(key, None)

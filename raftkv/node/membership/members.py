@@ -49,7 +49,7 @@ Forward = Callable[[NodeId, Change, float], Awaitable[MemberTable]]
 
 LOOK_AGAIN_S = 0.005
 ATTEMPT_MIN_S = 0.001
-"""With less time left, no further attempt is made."""
+"""No further attempt is made if less than this time remains until the deadline."""
 TRY_AGAIN_S = 0.05
 """Pause before the next attempt, after the leader has failed or has refused the change."""
 HAND_OVER_S = 2.0
@@ -81,7 +81,9 @@ class Members:
         self._connected = connected
         self._one_at_a_time = asyncio.Lock()
         self.rebuilding: set[NodeId] = set()
-        """Members that have lost their data and asked to be replaced. They certainly run, and support this."""
+        """Members that have lost their data and asked to be replaced. The request proves that they are running a
+        release that supports rebuilding.
+        """
 
     async def change(self, change: Change, *, timeout_s: float) -> MemberTable:
         """Carry out a membership change, and return the member table after the change was committed. During an
@@ -162,10 +164,10 @@ class Members:
             return after_change(table, change.SerializeToString())
 
     async def _demote(self, voter: NodeId, term: int) -> None:
-        """Make a voter a learner before it is removed, if its removal would need a joint configuration.
+        """Make a voter a learner before it is removed. This is needed if the removal would use a joint configuration.
 
-        A removed member stops when it applies its removal, but a joint configuration might still need its
-        acknowledgement. The removal of a learner needs neither.
+        A removed member stops when it applies its removal, but the joint configuration might still need its
+        acknowledgement. A learner can be removed without a joint configuration.
         """
         raft = self._node.raft
         current = raft.membership
@@ -219,7 +221,9 @@ class Members:
         return answering | {raft.node_id}
 
     async def _hand_over(self) -> None:
-        """Transfer leadership before this leader is removed, and raise Unavailable so that the request moves on."""
+        """Transfer leadership before this leader is removed, and raise Unavailable so that the request is retried on
+        the new leader. Returns normally if no other voter takes over.
+        """
         status = self._node.raft.status()
         voters = {node: one for node, one in status.followers.items() if not one.is_learner and one.recent_active}
         if not voters:

@@ -32,8 +32,8 @@ from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import Membership, NodeId
 
 SETTLE_S: Final = 60.0
-"""Time for which a replacement is not reversed. Surplus voters are demoted only after this time without a change,
-because an operator might be replacing a member by hand.
+"""Time after a change of the voters during which a replacement is not reversed and surplus voters are not demoted. A
+surplus voter might mean that an operator is replacing a member by hand.
 """
 
 
@@ -123,8 +123,8 @@ def _filled(
     *,
     has_tie_breaker: bool,
 ) -> Exchange | None:
-    """Choose learners to fill missing votes. With a tie-breaker, two zones keep equal numbers of voters. A learner that
-    was replaced recently comes last.
+    """Choose up to `missing` learners to promote. With a tie-breaker, the promotion must not make two zones more
+    unequal. Learners whose promotion would restore a recent set of voters are chosen last.
     """
     voters, promoted, chosen = set(membership.voters), set[NodeId](), frozenset[NodeId]()
     lowest_lead = _difference_of_zones(voters, standings)
@@ -189,7 +189,9 @@ def _replaced(
 def _shrunk(
     leader: NodeId, membership: Membership, standings: Mapping[NodeId, Standing], replace_after_s: float
 ) -> Exchange | None:
-    """Demote the voter that has been gone longest. If the two zones were equal, one of the other zone follows."""
+    """Demote the voter that has been gone longest. If there are two zones with equal numbers of voters, also demote a
+    voter of the other zone, so that they stay equal.
+    """
     voters = membership.voters
     gone = max(voters, key=lambda node: (_gone_s(node, standings), node))
     gone_s, demoted = _gone_s(gone, standings), {gone}
@@ -212,8 +214,8 @@ def _balanced(
     """Demote voters of the larger of two zones until both have the same number. The zones become unequal if a zone was
     lost, and only some of its members return.
 
-    The change waits for the rest of the smaller zone until the voters have settled, unless a member of this zone has
-    been gone for `replace_after_s` already.
+    To give the other members of the smaller zone time to return, the change waits until the voters have been unchanged
+    for `SETTLE_S`. It is due earlier if one of these members has been gone for `replace_after_s`.
     """
     voters = membership.voters
     lead = _lead_of_a_zone(voters, standings)
@@ -227,10 +229,10 @@ def _balanced(
 
 
 def _with_assumed_zones(membership: Membership, standings: Mapping[NodeId, Standing]) -> Mapping[NodeId, Standing]:
-    """If the known zones are exactly two, assign each missing member of an unknown zone to the one with fewer voters.
+    """If exactly two zones are known, assign each absent member without a known zone to the zone with fewer voters.
 
-    A member names its zone when it connects, so a leader that has restarted does not know the zones of missing members.
-    They must not hide that the cluster has two zones, in which the leader has kept the numbers of voters equal.
+    A member names its zone when it connects, so a leader that has restarted does not know the zones of absent members.
+    Without this guess, the leader would no longer treat the cluster as one with two zones of equally many voters.
     """
     zones = sorted({one.zone for one in standings.values()} - {""})
     if len(zones) != 2:

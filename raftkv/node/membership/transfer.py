@@ -19,7 +19,7 @@ from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE, NodeId
 
 LOOK_AGAIN_S = 0.005
-"""Interval between checks whether a transfer has ended. On a quiet host, one takes about 5 ms."""
+"""Interval between checks whether a transfer has ended. On a quiet host, a transfer takes about 5 ms."""
 
 
 async def move_leader(node: Node, target: NodeId, *, timeout_s: float) -> None:

@@ -58,7 +58,7 @@ class VoterWatch:
         self._now_s = now_s
         self._gone_s: dict[NodeId, float] = {}
         self._answered_s: dict[NodeId, float] = {}
-        """Learners that answer this leader, and the time for which they have answered without interruption."""
+        """For each learner that answers this leader, the seconds for which it has answered without interruption."""
         self._newcomers: set[NodeId] = set()
         """Learners that this leader has added, and that have never stopped answering. They have no probation, so that
         a new cluster is complete as soon as possible.
@@ -72,8 +72,8 @@ class VoterWatch:
             if entry.membership is not None
             for voters in (entry.membership.voters, entry.membership.outgoing_voters)
         }
-        """When each earlier set of voters was replaced. At the start, all sets in the log count as just replaced. A set
-        whose entry was compacted still appears in the joint configuration that replaced it.
+        """Time at which each earlier set of voters was replaced. When this node starts, all sets in its log count as
+        just replaced. This includes the outgoing voters of joint configurations, whose own entry might be compacted.
         """
 
     @property
@@ -88,7 +88,7 @@ class VoterWatch:
 
     @property
     def gone_s(self) -> dict[NodeId, float]:
-        """Members that do not answer, and the time for which they have not answered, in seconds."""
+        """For each member that does not answer, the number of seconds for which it has been silent."""
         return {node: gone_s for node, gone_s in self._gone_s.items() if gone_s}
 
     def spares(self) -> list[NodeId]:
@@ -96,7 +96,7 @@ class VoterWatch:
         return ready_spares(self._raft.membership, self._standings())
 
     def planned(self) -> Exchange | None:
-        """The next change of the voters after the last `look`, if this node leads and plans one."""
+        """Return the next change of the voters as of the last `look`; None if there is none, or on a follower."""
         raft, now_s = self._raft, self._now_s
         if raft.role is not RoleName.LEADER or not self.voters_wanted:
             return None
@@ -140,7 +140,7 @@ class VoterWatch:
         return 0.0 if node in self._newcomers else max(0.0, self._probation_s - self._answered_s.get(node, 0.0))
 
     def _present(self) -> set[NodeId]:
-        """Return the members that answer or, on a follower, those that are connected to it."""
+        """Return this node and the members that are connected to it. On the leader, these must also pass `_works`."""
         raft, connected = self._raft, set(self._connected())
         if raft.role is RoleName.LEADER:
             connected &= {node for node, one in raft.status().followers.items() if _works(one)}

@@ -12,8 +12,8 @@ from raftkv.errors import RequestError
 GRAIN_S = 0.01
 """Deadlines are rounded to multiples of this interval, so that close ones expire together."""
 LONG_S = 10.0
-"""Longer timeouts are rounded up in steps of about a second, or of up to a thirtieth. Clients may choose any timeout,
-and each deadline needs memory until it has passed.
+"""Timeouts above this value are rounded up more coarsely: by about a second, or by up to a thirtieth of their length if
+that is more. This limits the number of distinct deadlines, each of which needs memory until it has passed.
 """
 LONG_BITS = 7
 """The step for timeouts of more than `LONG_S` seconds is at least 2**LONG_BITS intervals of `GRAIN_S` seconds."""
@@ -34,8 +34,8 @@ class Deadlines:
         """A single timer, which is set to the earliest deadline of all requests."""
 
     def add(self, seconds: float) -> Slot:
-        """Return the group of requests that expire in about `seconds`. The caller adds its future with the function to
-        call at the deadline, and removes it when the request ends.
+        """Return the group of requests that expire in about `seconds`. The caller adds its request as a key, with the
+        function to call at the deadline as the value, and removes the key when the request ends.
         """
         seconds = min(seconds, LONGEST_S)
         number = int((self._loop.time() + seconds) / GRAIN_S)

@@ -7,9 +7,9 @@
 A batch contains the commands that were queued while earlier batches were in progress, and need not be full.
 
 The state machine applies each (origin, incarnation, sequence) only once, so a batch may be proposed again to the next
-leader, and no request fails because of an election. An older copy of a data directory repeats an incarnation, so the
-sequence numbers begin at the time of the start, in microseconds. Otherwise, requests could get the responses of the
-other run.
+leader, and no request fails because of an election. The origin is this node's ID, and the incarnation counts its
+starts. A node that is restored from an older copy of its data uses an incarnation a second time. Sequence numbers
+therefore begin at the start time in microseconds, so that new batches are not mistaken for those of the earlier run.
 """
 
 from __future__ import annotations
@@ -31,13 +31,15 @@ from raftkv.state.auth import NOBODY, Caller
 
 BATCH_BYTES_MAX = 1024 * 1024
 BATCH_COMMANDS_MAX = 4096
-"""All callers wait until their whole batch is applied. Each operation of a large txn counts as one command."""
+"""Maximum number of commands in a batch, because every caller waits until the whole batch is applied. Each operation of
+a txn counts as one command.
+"""
 BATCHES_IN_FLIGHT_MAX = 8
 """Maximum number of proposed batches without a result; enough to keep the followers busy."""
 BATCHES_AT_ONCE = 2
-"""While this many batches are in progress, one that is not full is sent at most once per tick. On a fast network,
-batches are then larger, which gave a sixth more unary puts per second than a limit of eight. On a slow network, a new
-command still need not wait for the results of earlier batches.
+"""While this many batches are in progress, at most one batch per tick is sent without being full. On a fast network,
+this makes batches larger, and gave a sixth more unary puts per second than a value of eight. On a slow network, a new
+command waits for the next tick, and not for the results of earlier batches.
 """
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
 """A request that does not fit into the queue fails with ResourceExhausted, unless the queue is empty."""
@@ -110,7 +112,7 @@ class Proposals:
         self._queue_bytes += len(submission.commands)
 
     def tick(self) -> None:
-        """Advance the time by one tick."""
+        """Allow one more batch beyond `BATCHES_AT_ONCE`."""
         self._may_overlap = True
 
     def next_batch(self) -> Batch | None:
@@ -172,9 +174,11 @@ class Proposals:
                 yield batch
 
     def resolve(self, sequence: int, answers: Sequence[Any] | None) -> bool:
-        """Send the responses to an applied batch. `answers` is None if its effects came in a snapshot.
+        """Pass the responses of an applied batch to its callers. `answers` is None if the batch was applied as part of
+        a snapshot, so that its responses are lost.
 
-        Returns False if an older batch still waits, which was then probably lost on its way to the leader.
+        Returns True if this was the oldest batch in progress. An older batch that still waits was probably lost on its
+        way to the leader.
         """
         batch = self._in_flight.pop(sequence, None)
         if batch is None:

@@ -3,8 +3,9 @@
     read ──► waiting ──► asked (one context for all) ──► confirmed at an index ──► index applied ──► response
 
 A read that arrives during a round waits for the next one, because the round must start after the read (Raft
-dissertation §6.4). The next round starts only when the gets of the last one have their results, so that rounds under
-load are fewer and larger. Starting each at once would almost halve the number of responses per second.
+dissertation §6.4). The next round starts only when the single-key reads of the previous round have their results, so
+that rounds under load are fewer and larger. Starting each round at once would almost halve the number of responses per
+second.
 """
 
 from __future__ import annotations
@@ -60,8 +61,8 @@ class Reads:
         self.waiting.append(read)
 
     def next_round(self) -> int | None:
-        """Return the number of a `Raft.read_index` call for all waiting reads; None if no read waits, or the gets of
-        the last round are unfinished.
+        """Move all waiting reads into a new round, and return the context to pass to `Raft.read_index`. Returns None if
+        no read waits, or if the previous round is unconfirmed or still has unfinished reads of single keys.
         """
         if not self.waiting or len(self._asked) >= ROUNDS_IN_FLIGHT_MAX or self._gets:
             return None
@@ -108,7 +109,7 @@ class Reads:
         self._running.update(dict.fromkeys(reads))
 
     def finish(self, reads: list[Read], results: Any) -> list[Read]:
-        """Pass each result to its caller, and return the reads that the job did not reach."""
+        """Pass each result to its caller. Returns the remaining reads, which `run_jobs` has not executed yet."""
         done, others = reads[: len(results)], reads[len(results) :]
         for read in done:
             self._running.pop(read, None)
@@ -136,9 +137,10 @@ def _fail(groups: Iterable[Iterable[Read]], message: str) -> None:
 
 
 def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
-    """On the apply thread, execute reads until their weight reaches JOB_WEIGHT_MAX. The caller runs the rest again.
+    """On the apply thread, execute reads until their total weight reaches JOB_WEIGHT_MAX, and return their results. The
+    caller passes the remaining reads to a later call.
 
-    The result of a failed read is its RequestError. A read whose caller no longer waits is skipped, with the result
+    The result of a failed read is its RequestError. A read whose client no longer waits is skipped, with the result
     None.
     """
     results: list[Any] = []
