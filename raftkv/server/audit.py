@@ -3,8 +3,8 @@
 {"time":"2026-01-31T12:00:00.123Z","user":"bob","cn":"","address":"10.0.0.7:51234","method":"KV/Put","key":"config/mode","result":"OK"}
 
 Successful reads are not logged, because there are many and they change nothing. A thread writes the lines. If it falls
-behind, lines are dropped, and the next one says how many. A full file gets the suffix `.1` and replaces the older one,
-so the log takes at most twice `BYTES_MAX`.
+behind, lines are dropped, and the next line reports how many. A full file is renamed with the suffix `.1`, replacing
+the previous `.1` file, so the log takes at most twice `BYTES_MAX`.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class AuditLog:
         self._file = self._open()
         is_replaced = self._path is not None and self._path.is_file() and not self._path.is_relative_to("/dev")
         self._replaced = self._path if is_replaced else None
-        """The file to rename when it is full. None for a pipe, and for `/dev/stdout`, which other programs need."""
+        """The file to rename when it is full. None for a pipe or `/dev/stdout`, which must not be renamed."""
         self._full_bytes = BYTES_MAX
         """When the current file of the audit log has this size, the log continues in a new file."""
         self._lines: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
@@ -112,7 +112,7 @@ class AuditLog:
         self._lines.put(json.dumps(line, separators=(",", ":")).encode() + b"\n")
 
     def note_commands(self, commands: Iterable[store_pb2.Command], answers: Iterable[Any], context: Context) -> None:
-        """Write each command of a batch to the audit log, as if the command had arrived as a separate request."""
+        """Log each command of a batch as if it had arrived as a separate request."""
         for command, answer in zip(commands, answers, strict=True):
             operation = command.WhichOneof("operation")
             if operation in _METHODS:
@@ -149,7 +149,7 @@ class AuditLog:
     def _begin_next(self, path: Path) -> None:
         """Continue in a new file. If that fails, keep the current one, and try again after `BYTES_MAX` more bytes."""
         try:
-            # The file was deleted, or an earlier attempt to rename it failed halfway.
+            # The file is missing if it was deleted, or if an earlier attempt renamed it but opened no new one.
             with suppress(FileNotFoundError):
                 path.replace(f"{path}.1")
             full, self._file = self._file, self._open()

@@ -19,7 +19,7 @@ class CertificateDates:
         self._found: list[report_pb2.Certificate] = []
 
     def now(self) -> list[report_pb2.Certificate]:
-        """Return the earliest expiry date in each readable file. The node's log reports the others."""
+        """Return the earliest expiry date in each file. Unreadable files are skipped; the node's log reports them."""
         stamps = stamps_of(path for _, path in self._files)
         if stamps != self._stamps:
             self._stamps = stamps

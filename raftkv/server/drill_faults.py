@@ -53,7 +53,7 @@ class DrillFaults:
         return max(0.0, self._ends_at - self._clock())
 
     def begin(self, fault: Fault, duration_s: float) -> None:
-        """Start to simulate a fault. The simulated fault ends after the duration, or when `heal` is called."""
+        """Simulate a fault until the duration has passed or `heal` is called."""
         with self._changed:
             self._fault, self._ends_at = fault, self._clock() + duration_s
             self._changed.notify_all()
@@ -97,7 +97,9 @@ def from_peers(
 
 
 def links(faults: DrillFaults | None, transport: PeerTransport) -> dict[NodeId, str | None]:
-    """Return the problem of each peer's connection, or None. While a drill drops messages, all count as cut off."""
+    """Return the error of each peer's connection, or None if it works. While a drill drops messages, all peers are
+    reported as cut off.
+    """
     if faults is None or faults.fault not in DEAF | MUTE:
         return transport.links()
     return dict.fromkeys(transport.links(), CUT_OFF)
@@ -111,7 +113,9 @@ def free_space(faults: DrillFaults | None) -> Callable[[Path], int]:
 
 
 class DrillTransport:
-    """Drops outgoing messages during a drill. A snapshot also fails if only its response would be dropped."""
+    """Drops outgoing messages during a drill. Sending a snapshot needs a response, so it also fails while the drill
+    drops only incoming messages.
+    """
 
     def __init__(self, transport: TransportPort, faults: DrillFaults) -> None:
         self._transport = transport

@@ -26,7 +26,7 @@ _ESCAPED: Final = re.compile(r"\\(\d{3})")
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """The file system of a data directory. `id` is empty if it cannot be told from those of other hosts."""
+    """The file system of a data directory. `id` is empty if no ID that is unique across hosts can be computed."""
 
     id: str = ""
     file_system: str = ""

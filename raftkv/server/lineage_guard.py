@@ -3,13 +3,14 @@
 `raftkv.lineage` explains how histories are compared. Members with different histories are never connected. Each of
 them decides by the same rules, in this order:
 
-1. If one member has all writes of the other one and further writes, the other one is outdated, and stops.
-2. If the peer's cluster serves, and this member cannot have a quorum without the peers that differ, it stops.
-3. If both clusters serve, the one with fewer voters stops. With equal numbers, both stop.
+1. If one member has all writes of the other plus further writes, the other is outdated and stops.
+2. If the peer has a leader, and this member has no quorum without the peers that differ, this member stops.
+3. If both have a leader, the member whose cluster has fewer voters stops. With equal numbers, both stop.
 4. Otherwise, this member continues, or waits for its quorum.
 
-A member that stops keeps its data. It tries to copy the data of the other cluster only if this cluster has all its
-writes (`rebuilding`). Rules 1 and 3 stop members that could serve again after a restart, so these stops are final.
+A member that stops keeps its data. It tries to copy the data of the other cluster only if that cluster has all of the
+member's writes (`rebuilding`). A member stopped by rule 1 or 3 could serve again after a restart, so the stop is
+recorded in its data directory, and later starts refuse the data.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ FOUNDER_LOOK_S: Final = 0.05
 SERVING_S: Final = 3.0
 """Time for which a node does not campaign after an unconnected peer has answered that it has a leader."""
 RECENT_TERMS: Final = 16
-"""Number of terms in a claim between connected members, which have compared their whole lineages in the handshake."""
+"""Number of terms in a claim sent to a connected peer. The handshake has already compared the whole lineages."""
 LOST_DATA: Final = "it has lost its data: this member has run before, in a cluster with others"
 
 
@@ -76,10 +77,12 @@ class LineageGuard:
         self._committed: dict[NodeId, tuple[int, int]] = {}
         """Term and index of the last committed entry of each peer that has this member's history."""
         self._serving_until: dict[NodeId, float] = {}
-        """Peers that have a leader but do not connect to this node, which might be a clone of the real member."""
+        """Peers that have a leader but do not connect to this node, each with the time until which this node does not
+        campaign. This node might be a clone of the member to which they are connected.
+        """
         self._refusals: dict[NodeId, report_pb2.Refusal] = {}
         self._diverged: set[NodeId] = set()
-        """Peers that have another history, as far as they themselves have confirmed it."""
+        """Peers whose own responses have confirmed that they have a different history."""
         self._log_once = LogOnce()
         self.held = ""
 
@@ -155,8 +158,9 @@ class LineageGuard:
         return why
 
     def _has_lost_acknowledged(self, hello: peer_pb2.Hello) -> bool:
-        """Whether a restarted follower lacks entries that it has acknowledged to this leader. Its record does not show
-        this if the copy of its data was made while it ran.
+        """Whether a restarted follower lacks entries that it has acknowledged to this leader.
+
+        This detects a follower restored from a copy that was made while it was running, which `PeerRecords` cannot.
         """
         raft, claim = self._node.raft, Claim.of(hello.claim)
         follower = raft.status().followers.get(hello.sender)
@@ -200,11 +204,11 @@ class LineageGuard:
         self._decide(self._node.name_of(peer), Claim.of(claim), why, ())
 
     def missed(self, roster: peer_pb2.Roster) -> None:
-        """Stop if an unverified caller lists a started member at this node's address, and this node cannot be that
-        member.
+        """Handle the member table of an unverified caller. Stop this node if the table lists a started member at this
+        node's address, and this node does not have that member's data.
 
-        Everybody who can connect to the peer port can send such a table. It therefore only counts for a node that has
-        no peer to ask: a new node that has had no leader, or the only voter.
+        Anyone who can connect to the peer port can send such a table. It is therefore trusted only if this node has no
+        peer to ask: if it is new and has never had a leader, or if it is the only voter.
         """
         node, raft = self._node, self._node.raft
         table = MemberTable.of(roster.table)

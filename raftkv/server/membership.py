@@ -47,7 +47,7 @@ def connected_peers(transport: PeerTransport) -> set[NodeId]:
 
 
 def dial_overrides(config: ServerConfig) -> dict[str, str]:
-    """Return the addresses of `--peer-dial` by name, and by peer address for members that have no name yet."""
+    """Return the `--peer-dial` addresses, keyed by member name and, for members without a name yet, by peer address."""
     by_address = {
         address_of(url): dial for name, dial in config.peer_dial.items() for url in config.initial_cluster.get(name, ())
     }

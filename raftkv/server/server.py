@@ -81,13 +81,13 @@ BATCH_BYTES_MAX = 8 * 1024 * 1024
 DISK_WAIT_S = 3.0
 """Time for which a stopping node waits for a hanging disk, first for the log and then for the state machine."""
 STOP_S = 1.5
-"""Maximum time for a stopping node to transfer leadership and to complete its calls. The remaining ones fail."""
+"""Maximum time for a stopping node to transfer leadership and complete its calls. Calls still running then fail."""
 DRAIN_MIN_S = 0.05
 """Minimum time for which a stopping node still answers calls that have just arrived."""
 ANSWER_S = 0.5
 """Time for a stopping node to send its last responses."""
 FLIGHT_RECORD_CLOSE_S = 0.5
-"""Time to write the last lines of the flight record. It is short, because the node might stop for a hanging disk."""
+"""Time to write the last lines of the flight record. It is short, because the disk might be hanging."""
 
 
 class Server:
@@ -289,8 +289,10 @@ class Server:
         )
 
     def _has_settings(self) -> bool:
-        """Return whether the cluster can set up a tie-breaker. `--voters` must be stored first, because a tie-breaker
-        would fix the current number of voters instead.
+        """Return whether the cluster can set up a tie-breaker.
+
+        `--voters` must be stored first. Otherwise, setting up the tie-breaker would store the current number of voters
+        as the cluster's setting, and the flag would be ignored.
         """
         is_settled = self._config.voters is None or self._machine.records.settings.HasField("voters")
         return is_settled and self._machine.records.cluster_version >= SELF_REPAIR
@@ -311,7 +313,9 @@ class Server:
         return HealthMonitor(watchdogs, clock=time.monotonic, log_write_since=log_write_since, space=space)
 
     async def _wait_for_former_members(self, until: float) -> None:
-        """Give members of an earlier cluster time to call, which stops this node before it serves as a cluster of one."""
+        """Wait until the time `until`, so that members of an earlier cluster can contact this node. If one does, the
+        node stops instead of serving as a new cluster of one.
+        """
         if (wait_s := until - asyncio.get_running_loop().time()) > 0:
             await asyncio.wait([self.node.stopped], timeout=wait_s)
             if self.node.stopped.done():
@@ -324,7 +328,7 @@ class Server:
             self._is_disk_hung = True
 
     def _close_data_dir(self, data_dir: DataDir) -> None:
-        """Unlock the data directory. If a hanging thread might still write there, the end of the process does so."""
+        """Unlock the data directory, unless a hanging thread might still write there. Exiting then unlocks it."""
         if not self._is_disk_hung:
             data_dir.close()
 

@@ -1,4 +1,4 @@
-"""The interface through which `gateway`, `metrics` and `page` read a server, which does not import them."""
+"""The interface through which `gateway`, `metrics` and `page` access a server. `Server` does not import them."""
 
 from __future__ import annotations
 

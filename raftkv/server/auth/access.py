@@ -32,7 +32,7 @@ PREDEFINED_ROLES: Final[Mapping[Access, str]] = MappingProxyType(
     {Access.MONITOR: "raftkv-monitor", Access.BACKUP: "raftkv-backup"}
 )
 """Roles that, besides `root`, give access to certain methods. An administrator must create them like any other role.
-They have no effect at a member of an older version that lacks them.
+Members of releases that predate these roles give them no special access.
 """
 
 _KEYS, _ROOT, _MEMBERS = Access.BY_KEYS, Access.ROOT, Access.MEMBERS

@@ -78,11 +78,11 @@ class Gate:
         self._read: dict[str, tuple[Caller, float]] = {}
         """Signed tokens that were already verified, each with its user and its expiry time."""
         self._digests: dict[str, bytes] = {}
-        """Digests of valid tokens. Others are not cached, because anybody can send many long ones."""
+        """Cached digests of valid tokens. Invalid tokens are not cached, because anyone can send many long ones."""
         self._used: dict[bytes, None] = {}
         self._unneeded: set[bytes] = set()
-        """Digests of tokens that clients sent while authentication was off, as a quorum has confirmed. Such a token never
-        becomes valid again.
+        """Digests of tokens that clients sent while a quorum confirmed that authentication was off. Such a token never
+        becomes valid again, so it needs no further confirmation.
         """
         self._freshness = UserFreshness(node, clock=clock)
         self._local_tokens = LocalTokens(token_ttl_s, clock=clock)
@@ -90,8 +90,9 @@ class Gate:
     def find(self, call: Call | PendingCall, access: Access) -> Caller | None:
         """Return the caller; None if this node does not know the login, or if the caller lacks `access`.
 
-        If authentication is off, everybody may make every call, but this node might not have applied yet that it was
-        enabled. A client certificate therefore still names the caller, and a quorum must confirm a new token.
+        If authentication is off, every call is allowed. However, it might have been enabled by an entry that this node
+        has not applied yet. A client certificate therefore still identifies the caller, and for a token not seen before
+        the result is None, so that `admit` asks a quorum.
         """
         if not self._users().is_on:
             if not (call.metadata and (token := token_in(call.metadata))):

@@ -115,9 +115,9 @@ def _read(name: str, path: str) -> bytes | None:
 
 
 def _secret(method: str, content: bytes | None) -> bytes:
-    """Bring the secret to the size of a block, as HMAC itself does (RFC 2104), so that the signatures stay the same.
+    """Hash or pad the secret to the hash's block size. HMAC does the same (RFC 2104), so signatures do not change.
 
-    etcd takes any file as a secret, whereas PyJWT refuses one in PEM format and warns about a short one.
+    This lets any file be a secret, as in etcd. PyJWT would reject a secret in PEM format, and warn about a short one.
     """
     if not content:
         raise ConfigError(f"{FLAG}: {method} needs priv-key, a file with the secret that all members share")

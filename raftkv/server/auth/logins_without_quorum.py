@@ -6,8 +6,8 @@ users, so there are two restrictions.
 - `UserFreshness` limits how long a member accepts logins without a confirmation by a quorum.
 - `LocalTokens` issues tokens that are valid at this member only, because they cannot be recorded in the log.
 
-A removed user can still log in at a member that has not applied the removal. A removed user cannot read data that was
-written after the removal, because a member applies log entries in order.
+A removed user can still log in at a member that has not applied the removal. The user cannot read data that was written
+after the removal, however, because a member applies log entries in order.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from raftkv.state.auth.tokens import digest_of
 UNCONFIRMED_S_MAX: Final = 24 * 3600.0
 """A member accepts logins for this long after its start, or after a quorum last confirmed its users."""
 RECONNECT_S: Final = 2.0
-"""Requests wait this long for a lost quorum. Most interruptions are shorter, and must not make a member refuse a valid
-token that it has not received yet.
+"""How long requests wait for a lost quorum to return. Most interruptions are shorter. Without the wait, a member would
+refuse a valid token that has not been replicated to it yet.
 """
 RETRY_S: Final = 0.05
 TOKEN_BYTES: Final = 24

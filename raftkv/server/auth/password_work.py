@@ -14,7 +14,7 @@ from raftkv.state.auth import passwords
 
 AT_ONCE: Final = 2
 WAITING_MAX: Final = 500
-"""Maximum number of passwords that wait to be hashed: with more, none would be hashed in time."""
+"""Maximum number of passwords that wait to be hashed. With a longer queue, requests would time out in it."""
 
 T = TypeVar("T")
 

@@ -46,7 +46,7 @@ BY_SIZE_S = 0.25
 GROWTH_SHARE = 1 / 8
 """Fraction of the free space below the quota that the database may fill between two compactions."""
 COMMITS_AHEAD = 4
-"""If this number of commits like the latest one would fill the quota, no history is kept."""
+"""If this many more commits as large as the latest one would fill the database, all history is compacted."""
 
 
 class Plan(Protocol):
@@ -130,7 +130,9 @@ class BySize:
 
     def __init__(self, quota_bytes: int, in_use: Callable[[], int]) -> None:
         self._full_bytes = CLEAR_AT * quota_bytes
-        """Above this size, the alarm NOSPACE does not end, so deleted keys must be compacted without any growth."""
+        """The size below which the alarm NOSPACE is cleared. At or above it, all history is compacted even if the
+        database has stopped growing. Otherwise, deleted keys would keep their space, and the alarm would never end.
+        """
         self._in_use = in_use
         self._last_bytes = in_use()
         self._least_bytes = 0

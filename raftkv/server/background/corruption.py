@@ -6,9 +6,9 @@
                      ▼
              members that differ from the majority get the alarm.
 
-A hash counts as correct if more than half of all members have it. Without such a hash, every compared member gets the
-alarm. As in etcd, the cluster then refuses writes but answers reads, until the member is replaced or the alarm
-disarmed.
+A hash counts as correct if more than half of all members have it. If the hashes differ and none has such a majority,
+every compared member gets the alarm. As in etcd, the cluster then refuses writes but answers reads, until the member is
+replaced or the alarm disarmed.
 
 A member is left out of a round if it does not respond, does not apply the revision in time, or has compacted further
 than the leader.

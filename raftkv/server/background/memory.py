@@ -1,12 +1,13 @@
 """Returns freed memory to the operating system, and keeps garbage collections short.
 
-By default, glibc keeps the memory of large responses after Python has freed it. Here it returns blocks of 1 MiB and
-more at once. Smaller ones are kept for the next request, because getting a new block takes longer than copying a value
-of 100 KB, and are returned within seconds if they add up. Other C libraries keep their default behaviour.
+By default, glibc keeps the memory of large responses after Python has freed it. This module makes it return blocks of 1
+MiB and more at once. Smaller blocks are kept for the next request, because getting a new block takes longer than
+copying a value of 100 KB. If they add up to more than `SPARE_BYTES_MAX`, they are returned within seconds. Other C
+libraries keep their default behaviour.
 
 A full garbage collection blocks the node while it visits every object: 80 ms with 100,000 client sessions. After a long
-one, later collections skip all objects that exist at that time (`LongCollections`). These are still deleted with their
-last reference, but never if they form a cycle, so a node does this only a few times.
+collection, `LongCollections` freezes all existing objects, so that later collections skip them. Reference counting
+still frees frozen objects, but cycles among them leak, so a node freezes only a few times.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class _Usage(ctypes.Structure):
 
 
 def give_large_blocks_back() -> None:
-    """Make glibc return large blocks as soon as they are freed. By default, it learns to keep up to 32 MiB each."""
+    """Make glibc return large blocks as soon as they are freed. By default, it can keep blocks of up to 32 MiB."""
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)
     if set_option is not None:
         set_option(M_MMAP_THRESHOLD, LARGE_BYTES)
@@ -60,7 +61,7 @@ def _give_back(library: ctypes.CDLL) -> None:
 
 
 class LongCollections:
-    """A callback for `gc.callbacks`."""
+    """A callback for `gc.callbacks` that calls `gc.freeze` after a long full collection."""
 
     def __init__(self, *, long_s: float = LONG_S) -> None:
         self._long_s = long_s

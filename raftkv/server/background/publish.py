@@ -36,9 +36,9 @@ async def publish(
         await _wait_for_leader(node, unreachable)
         try:
             known = _own_entry(node, node.members)
-            # After a crash, this node's own member table might be older than the URLs that it published last. If the
-            # member was moved while it was down, its own table has the former peer URLs. Only a new member does not
-            # need the latest table, and might have to receive a large snapshot before it has this table.
+            # Read the latest member table. After a crash, the local table might lack the URLs that were published last,
+            # and if the member was moved while it was down, it has the former peer URLs. A new member, which has no
+            # name yet, skips the read, because it might have to wait for a large snapshot.
             if known.name:
                 known = _own_entry(node, await node.read(lambda machine: machine.members, timeout_s=PUBLISH_TIMEOUT_S))
             urls = client_urls(known)

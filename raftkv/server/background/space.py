@@ -1,8 +1,9 @@
 """Raises the alarm NOSPACE when this node's database exceeds its quota, and clears it well below the quota.
 
-Such a node refuses new data from its own clients at once (`calls/limits.py`). The alarm makes all others refuse it,
-too, because every node stores every write. In etcd, only an operator ends the alarm. Here it ends when deletes and a
-compaction have freed enough space. If it is disarmed earlier, it returns.
+A node over its quota refuses new data from its own clients at once (`calls/limits.py`). The alarm makes the other nodes
+refuse new data, too, because every node stores every write. In etcd, only an operator ends the alarm. Here it ends when
+deletes and a compaction have freed enough space. If an operator disarms it while the database exceeds the quota, it is
+raised again.
 
 Each member clears only its own alarm. The leader clears those of removed members, and the NOSPACE alarms of members
 that have been gone for long. A member that returns raises its alarm again if necessary.
@@ -97,8 +98,8 @@ class SpaceAlarm:
                 yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=one.member, alarm=one.message().alarm)
 
     def _is_lost(self, member: NodeId) -> bool:
-        """Whether a member has been gone for `--replace-after`. A cluster that replaces voters late or never should not
-        refuse puts for that long, so the default of this flag is the limit.
+        """Whether a member has been gone for `--replace-after`, or for that flag's default if the default is shorter or
+        replacement is off. The cap keeps a missing member's alarm from blocking puts for a long time.
         """
         limit_s = min(self._watch.replace_after_s or REPLACE_AFTER_S, REPLACE_AFTER_S)
         if self._watch.gone_s.get(member, 0.0) < limit_s:

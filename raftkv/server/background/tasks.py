@@ -33,7 +33,7 @@ PINNED_LOOK_S = 0.5
 
 
 def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
-    """Yield the name and the work of each task. The simulator's seeds depend on their order."""
+    """Yield the name and the coroutine of each task. Reordering them changes what a simulator seed reproduces."""
     config, node, machine, transport = parts.config, parts.node, parts.machine, parts.transport
     publishing = publish(
         node,

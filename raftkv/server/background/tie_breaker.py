@@ -29,7 +29,9 @@ ANSWER_SHARE: Final = 0.7
 """Share of the caller's timeout for reading a new record. The rest is reserved for sending an error."""
 
 Check = Callable[[store_pb2.TieBreaker, float], Awaitable[str]]
-"""Asks the other voters to read a new record, within a timeout in seconds. Returns why one cannot, or an empty text."""
+"""Asks the other voters to read a new record, within a timeout in seconds. Returns the reason if a voter cannot read
+it, and otherwise an empty string.
+"""
 
 
 class TieBreakerKeeper:
@@ -82,10 +84,10 @@ class TieBreakerKeeper:
             await asyncio.sleep(RETRY_S if self.refusal else LOOK_S)
 
     async def keep_current(self, node: Node, members: Members, *, may_renew: Callable[[], bool]) -> None:
-        """As the leader, respond to a record of a later term, which shows that members have returned with older data.
+        """As the leader, handle a record whose term is later than this node's. It shows that members have older data.
 
-        If `may_renew` says that no other member can have continued, create a new record, because nobody could take
-        over with the old one.
+        No member could take over with such a record. It is therefore replaced by a new one if `may_renew` returns True,
+        which means that no other member can have continued the cluster in that later term.
 
         Raises:
             DataLostError: this member is the only voter, and another member might have taken over.

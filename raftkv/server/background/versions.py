@@ -1,7 +1,7 @@
 """The leader raises the cluster version when every member supports a higher one.
 
-Each cluster version enables features that older programs lack (`raftkv.version`). Such a program then refuses to read
-the state, and the other members refuse its connections.
+Each cluster version enables features that older programs lack (`raftkv.version`). Once the version is raised, an older
+program refuses to read the state, and the other members refuse its connections.
 """
 
 from __future__ import annotations

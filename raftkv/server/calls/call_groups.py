@@ -4,8 +4,8 @@
     call ──┼──► one read, or one submission to the log ──► a response to each call
     call ──┘
 
-No call waits for later calls: the event loop groups those that have arrived on all connections. This makes calls so
-cheap that most of their time is spent on reading and writing their bytes.
+No call waits for later calls: a group consists of the calls that arrive, on any connection, in one iteration of the
+event loop. With grouping, most of the cost of a call is receiving and sending its bytes.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ GRAIN_S: Final = 0.01
 
 T = TypeVar("T")
 _Key = tuple[Caller, int | None, type]
-"""Calls in a group have the same caller, nearly the same deadline, and the same type of request, because reads must not
-wait for writes.
+"""Calls in a group have the same caller, nearly the same deadline, and the same type of request. The type separates
+reads from writes, so that reads do not wait for writes.
 """
 
 Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
-"""Sends the next serialized responses to a group of calls, in the order of the requests, or sends one error to all that
-have no response yet.
+"""Answers the calls of a group that have no response yet. A sequence of n responses answers the first n of them, in
+the order of their requests. A single error answers them all.
 """
 
 
@@ -135,8 +135,8 @@ class CallGroups(Generic[T]):
         self._groups: dict[_Key, _Group[T]] = {}
         self._under_way = 0
         self._is_lone = False
-        """Whether the last group was a single call that had to wait for its result, while no other call was in progress.
-        If it is answered before the next call arrives, the next call does not wait for others either.
+        """Whether there seems to be only one client: the last group was a single call that overlapped with no other,
+        and was not answered at once. If so, a call that arrives while none is in progress is served without grouping.
         """
 
     def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:

@@ -72,8 +72,7 @@ class Services:
         streams: functions by path, of methods with streams in both directions.
         many: functions by path, of methods with many responses.
         grouped: functions that execute several requests of a method in `serve` together.
-        patient: paths of methods that wait for other clients. Without a deadline, a method that waits for other clients
-            waits until its caller disconnects.
+        patient: paths of methods that wait for other clients. Without a deadline, they have no time limit.
         hold_s: time limit of a request without a deadline.
         others: methods that are not in raftkv's proto files.
 
@@ -169,7 +168,7 @@ class Services:
             raise
         finally:
             self._note(method, request, error, context)
-            # The error refers to this stack frame, so the variable `error` would keep the error in memory.
+            # Break the reference cycle between the error's traceback and this stack frame.
             error = None
 
     async def _admit(self, call: Call, method: Method, request: Message | None, hold_s: float) -> Context:
@@ -324,7 +323,7 @@ async def _each_received(
 
 
 def _status_of(error: BaseException) -> Code:
-    """Return a call's gRPC status. A cancelled call was ended by its client; any unexpected exception is a bug."""
+    """Return a failed call's status: the RequestError's code, CANCELLED if the client ended it, UNKNOWN for a bug."""
     if isinstance(error, RequestError):
         return error.code
     return Code.CANCELLED if isinstance(error, asyncio.CancelledError) else Code.UNKNOWN

@@ -1,6 +1,6 @@
 """Recognizes the two most frequent requests without parsing them: a get of one key, and a put of a key and a value.
 
-Parsing, checking and serializing would take more than half of their time.
+Parsing, checking and serializing would take more than half of the time spent on such a request.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ def has_only_key_and_value(raw: bytes) -> bool:
 
 @lru_cache(maxsize=4096)
 def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
-    """Return the tag and length that begin a field `PutRequest.value` of this total size; nothing if there is no such
-    field, or if its value has 16 KiB or more.
+    """Return the possible prefixes (tag and length) of a field `PutRequest.value` whose total size is `field_bytes`.
+    The result is empty if no field has this size, or if the value would have 16 KiB or more.
     """
     sizes = [size for size in (field_bytes - 2, field_bytes - 3) if size >= 0]
     heads = [tags.PUT_VALUE + varint(size) for size in sizes if 1 + len(varint(size)) + size == field_bytes]

@@ -31,7 +31,7 @@ from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import LONG_KEYS
 
 OPERATION_WEIGHT: Final = 2
-"""A deletion in a transaction takes up to twice as long as a plain put."""
+"""Cost of an operation in a transaction, in plain puts. A deletion takes up to twice as long as a put."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -45,8 +45,8 @@ class Limits:
     """Returns whether this node does not know yet if all members support a cluster version."""
 
     async def catch_up(self, node: Node, *, timeout_s: float) -> None:
-        """Call this before the checks. During an alarm, wait until this node has applied all acknowledged changes,
-        because the alarm might have ended. Without a quorum, it stays valid.
+        """If an alarm is active, wait until this node has applied all acknowledged changes, because the alarm might
+        have been cleared. Without a quorum, the alarm stays in effect. Call this before the checks.
         """
         if self.alarms():
             with suppress(Unavailable, DeadlineExceeded):

@@ -1,12 +1,12 @@
 """Limits the number of long operations that run at the same time. The others wait in the order of their arrival.
 
 Reads and writes share the state machine's thread. If a thousand long reads ran at once, all would finish too late, and
-would delay every write. One after the other, as many as possible finish in time. An operation that has waited for half
-of its timeout is refused, because otherwise all would start too late. While clients still have to read large responses,
-none starts, because its result would need more memory.
+would delay every write. Running a few at a time lets as many as possible finish in time. An operation that has waited
+for half of its timeout is refused, because under overload every operation would otherwise start too late to finish. To
+bound memory, no operation starts while the responses that clients have not read exceed `UNTAKEN_BYTES_MAX`.
 
-A program that reads one large page after the other uses up to a whole processor. `let_writes_pass` gives it at most
-half of the time while other clients write.
+A client that reads one large page after another can keep a whole processor busy. While other clients write,
+`let_writes_pass` pauses after each page, so that the reader gets about half of the time.
 
 Not implemented: fairness between clients. A client that does not read its response delays the long operations of all
 other clients, until the server ends its call (`listeners/grpc_call.py`).
@@ -22,11 +22,11 @@ from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.node import Node
 
 READS_AT_ONCE: Final = 4
-"""Maximum number of simultaneous long operations. One part of each runs between two writes."""
+"""Maximum number of simultaneous long operations. A write can have to wait for one step of each of them."""
 UNTAKEN_BYTES_MAX: Final = 512 << 20
 LOOK_S: Final = 0.02
 PAGE_BYTES: Final = 64 << 10
-"""After a response of at least this size, the node lets writes pass."""
+"""After a read of at least this size, the node pauses the reader if writes are waiting (`let_writes_pass`)."""
 PAUSE_S_MAX: Final = 0.05
 
 
@@ -54,7 +54,7 @@ class LongReadLimit:
 
 
 class Turn:
-    """The permission to run one long operation. `come` waits for it, and the end of the `with` block passes it on."""
+    """A slot for one long operation. `come` waits for a free slot, and the end of the `with` block releases it."""
 
     def __init__(self, places: asyncio.Semaphore, untaken_bytes: Callable[[], int], hold_s: float) -> None:
         self._places = places

@@ -67,7 +67,7 @@ class OpenStreams(Generic[S]):
         connection, wants_leader = call.connection, requires_leader(call)
         if self._is_stopping:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
-        # A short time without a leader must not end streams, because etcd's clients would end the watch for good.
+        # Accept streams during a short election, because etcd's clients give up a watch after this error.
         if wants_leader and self._leaderless >= LEADERLESS_TIMEOUTS and not self._has_leader():
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
         if self._counts[connection] >= self._per_connection_max:

@@ -84,7 +84,7 @@ class RangeReading:
 
     @property
     def response(self) -> bytes:
-        """The serialized response. The header of the serialized response has only the revision."""
+        """The serialized response. Its header has only the revision."""
         return b"".join(self.parts)
 
     @property

@@ -44,14 +44,18 @@ def header_bytes(node: Node, revision: int) -> bytes:
 
 @lru_cache(maxsize=4)
 def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
-    """Return a header's bytes before its revision, as a list by the size of the revision, and the bytes after it."""
+    """Return the serialized header's bytes before and after the revision. The first result is a list, indexed by the
+    size of the encoded revision.
+    """
     ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + tags.HEADER_REVISION
     after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
     return [tags.field(tags.HEADER, ids, size + len(after)) for size in range(VARINT_BYTES_MAX + 1)], after
 
 
 def answered(node: Node, response: Any) -> Any:
-    """Complete the header of the state machine's response, or raise its error. A large one is returned in pieces."""
+    """Complete the header of the state machine's response, or raise its error. A large response is returned as a list
+    of serialized pieces.
+    """
     if isinstance(response, RequestError):
         raise response
     if isinstance(response, LargeResponse):

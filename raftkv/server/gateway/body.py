@@ -16,8 +16,8 @@ T = TypeVar("T")
 LONG_BYTES = 64 * 1024
 """Larger values are converted on another thread, so as not to delay heartbeats. 100 KB take one or two ms."""
 JSON_PER_MESSAGE_BYTE = 2
-"""Maximum size of a JSON body, as a multiple of the largest request message. Base64 takes 4/3 of the original size, and
-field names and quotes take a little more.
+"""Maximum size of a JSON body, as a multiple of the size limit for a request message. Base64 takes 4/3 of the original
+size, and field names and quotes take a little more.
 """
 
 Parse = Callable[[str, int], tuple[T, int] | None]

@@ -45,7 +45,7 @@ def _constant(name: str) -> Any:
 
 
 def _number(text: str) -> Number:
-    """Convert numbers with a Python function, so that other threads can run while a long JSON text is parsed."""
+    """Wrap a number. Calling Python code from the C scanner lets other threads run while a long text is parsed."""
     return Number(text)
 
 

@@ -110,8 +110,8 @@ class Probes:
         return {rpc_pb2.AlarmType.Name(alarm.kind) for alarm in alarms if alarm.kind}
 
     async def _non_learner(self) -> None:
-        """As in etcd, a learner is not ready, unless the cluster keeps a number of voters: spares serve all requests,
-        and might never be promoted.
+        """Fail on a learner, as in etcd, unless the cluster has a setting for the number of voters. With that setting,
+        learners are spares, which serve all requests and might never be promoted.
         """
         raft = self._node.raft
         if raft.node_id in raft.membership.learners and not self._sources.machine.records.settings.voters:

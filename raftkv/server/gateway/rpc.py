@@ -1,7 +1,7 @@
 """Calls gRPC handlers for HTTP requests, and sends their responses as JSON.
 
-Each response of a stream is one line, `{"result": …}`. The HTTP headers go with the first one, so an earlier error
-determines the HTTP status, and a later one is the last line, `{"error": …}`.
+Each response of a stream is one line, `{"result": …}`. The HTTP headers are sent with the first response. An error
+before that determines the HTTP status. A later error is sent as the last line, `{"error": …}`.
 
 Source: grpc-gateway 1.9 as used by etcd 3.4, and its responses (tests/server/gateway).
 """
@@ -77,7 +77,9 @@ class JsonCall:
     connection: str
     send: Send
     identity: Identity | None = None
-    """A certificate logs no user in over JSON, as in etcd, whose gateway would pass on its own certificate."""
+    """Always None: as in etcd, a client certificate does not authenticate JSON requests. (etcd's gateway would present
+    its own certificate to the gRPC server, not the client's.)
+    """
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         async with asyncio.timeout(stalled_s):

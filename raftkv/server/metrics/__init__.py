@@ -1,8 +1,8 @@
 """Collects metrics for Prometheus, with etcd's names wherever the meaning is the same.
 
 Between two scrapes, the node only increments counters. `collector.py` reads them at each scrape, together with values
-that the node has anyway. Each node has its own registry, and does not use that of the process. Metrics that etcd does
-not have begin with `raftkv_` (`raftkv_metrics.py`).
+that the node has anyway. Each node has its own registry, and does not use the Prometheus library's global one. Metrics
+that etcd does not have begin with `raftkv_` (`raftkv_metrics.py`).
 
 Differences from etcd:
 

@@ -205,8 +205,8 @@ class NodeCollector(Collector):
         yield took
 
     def _calls(self) -> Iterator[Metric]:
-        """Return the counters of all methods. That for OK is there even if it is 0, because Prometheus needs a first
-        value for a rate. Other status codes appear after their first call.
+        """Yield the counters of all methods. The counter for status OK is present even if it is 0, because Prometheus
+        needs a first value to compute a rate. Other status codes appear once they have occurred.
         """
         labels = ("grpc_type", "grpc_service", "grpc_method")
         started = _family("grpc_server_started_total", labels)

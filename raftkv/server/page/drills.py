@@ -20,7 +20,7 @@ ANSWER_S: Final = 2.0
 
 
 class NotDone(Exception):
-    """A drill could not be started from the page. The text of the exception says why the drill was not started."""
+    """A drill could not be started from the page. The message says why."""
 
 
 class Drills:

@@ -1,7 +1,8 @@
 """Rejects requests to the page that come from other web sites, or from users without permission.
 
 By pointing a domain at this node (DNS rebinding), an attacker could run scripts with the rights of the page. So the
-`Host` header must be one of the cluster's own names, or an IP address. Other headers show whether another site asks.
+`Host` header must be one of the cluster's own names, or an IP address. The headers `Origin` and `Sec-Fetch-Site`
+identify cross-site requests.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ def _place(origin: str) -> str:
 
 
 class _Caller:
-    """Implements `net.listeners.call.Call` for the page. As in the JSON gateway, a certificate logs nobody in."""
+    """Implements `net.listeners.call.Call` for the page. As in the JSON gateway, client certificates are ignored."""
 
     def __init__(self, exchange: Exchange) -> None:
         self.deadline: float | None = None

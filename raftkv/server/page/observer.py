@@ -28,7 +28,8 @@ FRESH_S: Final = 0.9
 ANSWER_S: Final = 0.8
 """Time limit for the reports of members, so that a hanging member does not delay the reports of the others."""
 RECORD_BYTES: Final = 48 * 1024
-"""Read from the end of each flight record: some hundred events. Explaining a hundred takes up to a tenth of a second.
+"""Bytes to read from the end of each flight record, enough for a few hundred events. Explaining a hundred events takes
+up to 0.1 s.
 """
 STORIES_MAX: Final = 12
 NOTHING: Final = b'{"failovers":[],"absences":[],"exchanges":[]}'
@@ -37,7 +38,7 @@ NOTHING: Final = b'{"failovers":[],"absences":[],"exchanges":[]}'
 class Stories:
     """Explains the latest failovers from the members' flight records, which are read again only after new events.
 
-    The last record of a lost member is kept, because it helps to explain the failure.
+    If a member stops answering, the last record read from it is kept, because it helps to explain the failure.
     """
 
     def __init__(self, members: Members) -> None:

@@ -20,7 +20,7 @@ from raftkv.server.page.observer import Observer, event
 BELOW: Final = "/page/"
 INTERVAL_S: Final = 1.0
 LOOKS_A_LOGIN: Final = 30
-"""The login is checked again after this many updates. That counts as using it, so it lasts while a page is open."""
+"""The login is checked again after this many updates. Each check renews the token, so an open page stays logged in."""
 WATCHING_MAX: Final = 32
 """Maximum number of open pages per node. Each open page uses a connection and a few kilobytes a second."""
 BODY_BYTES_MAX: Final = 4096

@@ -4,9 +4,9 @@ The keys have the layout of `raftkv.pb.key_queue_requests`, which raftkv's own c
 share a watch (`queue_view`). If the lease of a waiting call expires, its key is deleted, and the call ends. (etcd goes
 on waiting, and then returns a lock that the client does not hold.) A call that fails while it waits deletes its key.
 
-A client can repeat a call with the same lease while the first one ends, even at another node. The repeated call finds
-the key, and writes it again. The first call deletes the key only if no other has written it since. Otherwise, the
-repeated call could return a lock whose key is deleted a moment later.
+A client can repeat a call with the same lease, even at another node, before the failed call has deleted its key. The
+repeated call finds the key, and writes it again. The failed call deletes the key only if no other call has written it
+since. Otherwise, the repeated call could return a lock whose key is deleted a moment later.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class KeyQueues:
         """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
         self._leaving: asyncio.Task[None] | None = None
         self._views: dict[tuple[Caller, bytes], QueueView] = {}
-        """The queues in which calls wait, by caller and prefix, because each caller needs the permission to read."""
+        """One view per caller and queue prefix. Callers cannot share a view, because their permissions can differ."""
 
     async def take(
         self,
@@ -183,7 +183,9 @@ class KeyQueues:
         return await self._find(lambda: requests.last_before(prefix, place.revision), context)
 
     async def _wait(self, prefix: bytes, place: QueueEntry, revision: int, deadline: float, context: Context) -> None:
-        """Wait until a change might have made this entry the first one, or deleted it. At `revision`, it was not first."""
+        """Wait until this entry might have become the first one, or might have been deleted. `revision` is a revision
+        at which it was not the first.
+        """
         name = (context.caller, prefix)
         view = self._views.get(name)
         if view is None or view.has_ended:

@@ -2,7 +2,8 @@
 
     watch of all keys of the queue ──► members in order ──► wakes the call that is next, and calls whose key is gone
 
-A call that joins or leaves therefore costs the same however long the queue is, and calls that are not next do no work.
+The cost of joining or leaving therefore does not depend on the length of the queue, and calls that are not next do no
+work.
 """
 
 from __future__ import annotations
@@ -103,8 +104,8 @@ class QueueView:
                 if not await self._follow_from(self._revision + 1):
                     return
         except RequestError as error:
-            # The waiting calls then read the queue themselves, and get the error. Only a stopping node still answers
-            # their reads.
+            # The waiting calls are woken, read the queue themselves, and get the same error. A stopping node still
+            # answers reads, however, so `is_stopped` tells them to end.
             self.is_stopped = error.message == STOPPED
         finally:
             self._wake(list(self._waiting))

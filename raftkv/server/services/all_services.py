@@ -132,7 +132,7 @@ class AllServices:
         )
 
     async def end_streams(self) -> None:
-        """Send clients to other members, and end the streams that they would keep open for ever."""
+        """Send clients to other members, and end the streams that clients would otherwise keep open forever."""
         await self._store.send_away()
         self.watches.stop()
         self.leases.stop()

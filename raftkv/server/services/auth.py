@@ -215,7 +215,7 @@ class AuthService:
     async def _keep_no_password(
         self, request: rpc_pb2.AuthUserAddRequest | rpc_pb2.AuthUserChangePasswordRequest, context: Context
     ) -> None:
-        """Replace the password in a request by its hash. Hashing is slow, so a request to be refused skips it."""
+        """Replace the password in a request by its hash. Hashing is slow, so an invalid request is refused first."""
         users = await self._node.read(lambda machine: machine.records.users, timeout_s=context.hold_s)
         is_there = request.name in users.users
         if isinstance(request, rpc_pb2.AuthUserAddRequest):

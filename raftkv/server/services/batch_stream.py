@@ -179,8 +179,8 @@ class _Stream:
 
 
 def _begun(work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-    """Create a task, and run it until it waits for the first time. Python 3.11 lets every task wait for the next
-    iteration of the event loop.
+    """Create a task, and run it at once until it first waits. Python 3.11 has no eager tasks, so there it starts in the
+    next iteration of the event loop.
     """
     if sys.version_info >= (3, 12):
         return asyncio.Task(work, loop=asyncio.get_running_loop(), eager_start=True)

@@ -35,7 +35,7 @@ from raftkv.state.mvcc.work_limit import Allowance
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
-"""Maximum size of all range responses in a batch, whose thousands of small requests could each return a megabyte."""
+"""Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
 JOB_GETS_MAX = 256
 """Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
 JOB_GETS_PER_RANGE = 64
@@ -215,7 +215,7 @@ def _parse(raw: bytes) -> store_pb2.BatchRequest:
 
 
 def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
-    """Parse a batch, and check its number of commands. One can have just two bytes, so the size is no limit."""
+    """Parse a batch, and check its number of commands. The size limit is not enough, as a command can be two bytes."""
     request = store_pb2.BatchRequest.FromString(raw)
     if len(request.commands) > BATCH_COMMANDS_MAX:
         raise InvalidArgument(TOO_MANY_COMMANDS)
@@ -257,8 +257,9 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
 
 
 def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
-    """Return the response to a batch. Its operations share one header, and repeat only the revision. Large responses
-    are appended without a copy, because protobuf merges concatenated messages.
+    """Return the pieces of a serialized BatchResponse. Only the batch has a full header; the header of each answer has
+    just the revision. Large answers become separate pieces and are not copied, which works because protobuf merges
+    concatenated messages.
     """
     if isinstance(answers, PutResponses):
         revisions = map(rare_varint, answers.revisions)

@@ -40,7 +40,7 @@ class ClusterService:
         return {paths.MEMBER_LIST: same_answer(self.member_list, rpc_pb2.MemberListRequest())}
 
     async def member_list(self, request: rpc_pb2.MemberListRequest, context: Context) -> rpc_pb2.MemberListResponse:
-        """Return the member table; with `linearizable` (etcd 3.5 and later), with every change acknowledged before."""
+        """Return the member table. With `linearizable` (etcd 3.5 and later), it includes all acknowledged changes."""
         read = self._node.read if request.linearizable else self._node.read_local
         members, version = await read(
             lambda machine: (machine.members, machine.records.cluster_version), timeout_s=context.hold_s
@@ -48,7 +48,7 @@ class ClusterService:
         return rpc_pb2.MemberListResponse(header=header(self._node, 0), members=members, clusterVersion=version)
 
     async def member_add(self, request: rpc_pb2.MemberAddRequest, context: Context) -> rpc_pb2.MemberAddResponse:
-        """Add a member with a random ID, so that one that was removed and is added again is new, even at the same URLs."""
+        """Add a member with a random ID, so that a member added again after its removal never has its old ID."""
         urls = _checked_urls(request.peerURLs)
         member = rpc_pb2.Member(ID=secrets.randbelow(2**64 - 1) + 1, peerURLs=urls, isLearner=request.isLearner)
         table = await self._change(store_pb2.MemberChange(add=member), context)

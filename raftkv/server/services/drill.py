@@ -22,7 +22,7 @@ log = logging.getLogger("raftkv.server")
 
 DURATION_MAX_S = 60.0
 VOTERS_MIN = 3
-"""A drill takes away a member's data only with this many voters. Fewer could lose their quorum meanwhile."""
+"""Minimum number of voters for a drill that takes away a member's data. Fewer voters could lose their quorum."""
 ANSWER_FIRST_S = 0.02
 """Delay before a fault kills or pauses the process, so that the node can answer the request first."""
 

@@ -15,8 +15,8 @@ from raftkv.server.calls.responses import header
 
 BYTES_DEFAULT = 1024 * 1024
 BYTES_MAX = 2 * 1024 * 1024
-"""Maximum size of the record in a response, and of the one that a node keeps. The whole response then stays below 4
-MiB, the default limit of gRPC clients.
+"""Maximum size of the flight record in a response. It equals the size that a node keeps, and leaves the whole response
+below 4 MiB, the default limit of gRPC clients.
 """
 
 

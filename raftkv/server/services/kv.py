@@ -25,14 +25,14 @@ from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_readonly, is_serializable
 
 DELETES_AT_ONCE: Final = 16
-"""Maximum number of range deletions in flight. One in the log must be applied even if its client has disconnected, and
-delays all later writes.
+"""Maximum number of range deletions in flight. Once a deletion is in the log, it delays all later writes, and must be
+applied even if its client has disconnected.
 """
 GROUPED_TXN_BYTES_MAX: Final = 4096
 """A transaction above this size is submitted to the log separately, so that other transactions do not wait for it."""
 GROUPED_WEIGHT_MAX: Final = 16
-"""A transaction with a higher `txn_weight` is submitted separately. Otherwise, those of many callers could become one
-log entry with tens of thousands of operations.
+"""A transaction with a higher `txn_weight` is submitted separately. Otherwise, the transactions of many callers could
+be grouped into one log entry with tens of thousands of operations.
 """
 LARGE_TXNS_AT_ONCE: Final = 16
 """Maximum number of large transactions that are checked in one iteration of the event loop, each in up to 0.5 ms."""
@@ -116,8 +116,8 @@ class KvService:
         )
 
     def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
-        """Do the same as `_checked(put=request)`, or return None during an alarm. This saves 3 µs, a tenth of the time
-        of a put with a lease.
+        """A faster version of `_checked(put=request)`, which saves 3 µs, a tenth of the time of a put with a lease.
+        Returns None during an alarm, so that the put is processed alone.
         """
         validate.check_put(request)
         self._limits.check_keys(request.key)
@@ -223,7 +223,9 @@ def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:
 
 
 def _is_short_read(request: rpc_pb2.TxnRequest, operations_max: int) -> bool:
-    """Return whether a txn only gets a few single keys, and can skip the general checks. This takes a tenth of their time."""
+    """Return whether a txn only gets a few single keys. Such a txn can skip the general checks, which take ten times as
+    long as this test.
+    """
     success, failure, compares = request.success, request.failure, request.compare
     if len(success) + len(failure) + len(compares) > operations_max:
         return False

@@ -131,7 +131,7 @@ class LeaseService:
         return answered(self._node, answer)
 
     def _grant_command(self, request: rpc_pb2.LeaseGrantRequest) -> bytes:
-        """Choose a missing lease ID, and raise a TTL that is too short, so that all nodes apply the same values."""
+        """Build the grant command. The ID and the minimum TTL are settled here, so all nodes apply the same values."""
         ttl_s = granted_ttl_s(request.TTL, min_s=self._min_ttl_s)
         lease_id = request.ID or 1 + secrets.randbelow(ID_MAX)
         self._limits.check_room(self._node)

@@ -124,8 +124,8 @@ class MaintenanceService:
         """Return the free pages of this node's database to the file system. The response has no header, as in etcd.
 
         Meanwhile, the node cannot apply entries or answer reads, so a leader first tries to transfer its leadership.
-        Only one defragmentation runs at a time, and it continues if its caller disconnects. Callers that arrive
-        meanwhile share its result, instead of starting one after the other.
+        Only one defragmentation runs at a time, and it continues if its caller disconnects. Callers that arrive while
+        it runs share its result.
         """
         task = self._defragmenting
         if task is None:

@@ -41,7 +41,7 @@ NO_REVISION_FILTERS: Final = "RangeStream does not support revision filters"
 
 
 class RangeStreamService:
-    """`turns` limits how many long reads run at the same time on this node."""
+    """Implements RangeStream. `turns` limits how many long reads run at the same time on this node."""
 
     def __init__(self, node: Node, turns: LongReadLimit) -> None:
         self._node = node

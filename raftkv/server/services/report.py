@@ -37,7 +37,7 @@ from raftkv.transport import PeerTransport
 from raftkv.version import __version__
 
 ESTIMATE_WAIT_S: Final = 0.2
-"""Time limit for the share of history, so that a hanging state machine does not delay the report."""
+"""Time limit for starting the `HistoryShare` estimate, so that a hanging state machine does not delay the report."""
 ESTIMATE_KEPT_S: Final = 600.0
 ESTIMATE_GROWTH: Final = 1.1
 
@@ -225,7 +225,9 @@ class ReportService:
 
 
 class HistoryShare:
-    """Estimates the share of old versions in the database, again after a compaction, some growth or some time."""
+    """Estimates the share of old versions in the database. The estimate is cached until a compaction, until the
+    database has grown by the factor `ESTIMATE_GROWTH`, or for `ESTIMATE_KEPT_S`.
+    """
 
     def __init__(self, node: Node, machine: StateMachine) -> None:
         self._node = node

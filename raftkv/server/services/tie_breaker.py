@@ -53,7 +53,7 @@ class TieBreakerService:
         return {paths.SET_TIE_BREAKER: self.set}
 
     async def set(self, request: TieBreakerRequest, context: Context) -> TieBreakerResponse:
-        """Create a tie-breaker record at the requested address, and make the cluster use it; none for an empty address.
+        """Make the cluster use a new record at the requested address. An empty address disables the tie-breaker.
 
         Raises:
             RequestError: see `TieBreakerKeeper.set`.

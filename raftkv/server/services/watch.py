@@ -266,7 +266,7 @@ class WatchService:
         return ""
 
     def _judge_again(self) -> None:
-        """Check all watches after a change of permissions. No watch receives events until all watches are checked."""
+        """Schedule a permission check of all watches. No watch receives events until all are checked."""
         self._checks.clear()
         self._checks.add(self._check_watches())
         self._schedule()

@@ -29,8 +29,8 @@ from raftkv.state.watch import Hub, WatchLimits
 REQUESTS_PER_LOOK = 250
 """Maximum number of requests that share one read of the revision. Each takes about 50 µs on the event loop."""
 CONFIRM_S = 1.0
-"""Time for the leader to confirm the revision at which a watch without a start revision begins. After it, the watch
-starts at this node's revision.
+"""Time for the leader to confirm the revision at which a watch without a start revision begins. Without a confirmation
+in this time, the watch starts at this node's revision.
 """
 
 Request = Callable[[int, int], None]
@@ -60,7 +60,7 @@ class WatchFeed:
         self._on_work = on_work
         self._on_users = on_users
         self._requests: deque[tuple[Request, bool]] = deque()
-        """Functions that wait for the store's revision, each with `is_from_now` of `ask`."""
+        """Functions that wait for the store's revision, each with the `is_from_now` argument passed to `ask`."""
         self._is_looking = False
         self._confirming: asyncio.Task[None] | None = None
         self._live: _LiveChanges | None = None
@@ -183,8 +183,8 @@ class _LiveChanges:
         self._users: UserTable | None = None
         self._is_under_way = False
         self.has_arrived = False
-        """Whether the hub has received the changes that were last read from the store. An idle hub has either delivered
-        all changes to the watches, or has not received the newest changes yet.
+        """Whether the hub has received the slice that was last read. Without this flag, a hub that has delivered the
+        slice would look the same as one that is still waiting for it.
         """
 
     # Call the following methods on the apply thread.
@@ -238,7 +238,9 @@ class _LiveChanges:
     # Call the following methods on the event loop.
 
     def is_given_out(self) -> bool:
-        """Return whether the store has new changes to read, and the watches have received all earlier changes."""
+        """If the hub has delivered the last slice, allow the next one to be read, and return whether the store has
+        newer changes. Otherwise, return False.
+        """
         if not (self.has_arrived and self._hub.wants_live):
             return False
         self.has_arrived = False

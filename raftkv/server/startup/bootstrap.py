@@ -41,7 +41,7 @@ ASK_AGAIN_S = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """This member's identity, and the first contents of its state machine; None if it already has contents."""
+    """This member's identity, and its state machine's initial contents. `bootstrap` is None for a member with data."""
 
     identity: Identity
     bootstrap: Bootstrap | None
@@ -96,8 +96,8 @@ async def ask_for_cluster(config: ServerConfig, tls: ClientContext | None) -> pe
 
 
 def freshness(roster: peer_pb2.Roster) -> tuple[bool, int]:
-    """Sort key for member tables. The indexes of different histories cannot be compared, so a cluster that serves
-    comes first.
+    """Sort key for member tables, highest for the newest. A table from a member with a leader ranks above all tables
+    from members without one, because the indexes of different histories cannot be compared.
     """
     return roster.claim.is_serving, roster.index
 

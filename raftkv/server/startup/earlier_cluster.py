@@ -1,9 +1,9 @@
 """Prevents a member that has lost its data from creating its cluster a second time.
 
-A member that has created its cluster alone has no other member in its flags, and so none to ask. The tie-breaker's
-record shows that the cluster exists even if no member runs, for example after a power cut: its name contains the
-cluster's ID, which follows from the flags. Without a record, only a call from a running member shows it, so the first
-member waits for such a call before it serves.
+A member that has created its cluster alone has no other member in its flags, so it cannot ask whether the cluster
+exists. It looks for a tie-breaker record instead, whose name contains the cluster ID that is computed from the flags.
+This works even if no member runs, for example after a power cut. Without a tie-breaker, the only evidence is a call
+from a running member, so the node waits briefly for such a call before it serves.
 """
 
 from __future__ import annotations
@@ -36,14 +36,17 @@ READ_S: Final = 5.0
 READ_AGAIN_S: Final = 2.0
 GROWING_S: Final = 3.0
 OTHER_HOSTS_S: Final = 1.5
-"""Running members call a missing member once a second, and a missing member on their own host every 50 ms."""
+"""Time to wait for a call from a former member. Running members call a missing member once a second, or every 50 ms if
+it is on their own host (`SAME_HOST_S`).
+"""
 SAME_HOST_S: Final = 0.15
 
 
 def former_members_s(config: ServerConfig) -> float:
     """Return how long a cluster of one member waits for calls from former members, after its peer port has opened.
 
-    A member with data waits only if its flags show that its cluster grows, because the data might then be an older copy.
+    A member with data waits only if `--voters` or `--tie-breaker` shows that its cluster is meant to grow. Its data
+    might then be an older copy, from before the other members joined.
     """
     is_growing = (config.voters or 1) > 1 or bool(config.tie_breaker)
     hosts = [host_of(url) for url in config.listen_peer_urls if not is_unix(url)]
@@ -86,7 +89,9 @@ async def wait_for_earlier_cluster(config: ServerConfig, waits_for: Callable[[st
 
 
 def _check_set_aside(config: ServerConfig) -> None:
-    """Raise if data that was set aside shows that the cluster exists. DataLostError makes the member copy it."""
+    """Raise an error if data that was set aside shows that the cluster exists. After a DataLostError, the member copies
+    the data from the other members.
+    """
     all_kept = list_set_aside(config.data_dir)
     if all_kept and DataDir.identity_in(config.data_dir) is not None:
         return  # An interrupted rebuild has already given the directory to the new member.

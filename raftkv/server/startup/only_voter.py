@@ -1,9 +1,10 @@
-"""Keeps an older copy of a cluster's only voter from serving.
+"""Keeps a cluster's only voter from serving if it has started with an older copy of its data.
 
 The only voter needs no other member to elect itself, so no other member could refuse its data in time. After a start,
 it therefore waits until all other members have accepted its data, or until the tie-breaker's record has granted it the
-next term. A record of a later term than its log proves that another leader has committed entries. Without a
-tie-breaker, it only waits for a moment, because the other members might be gone for good.
+next term. If the record's term is later than the last term in the voter's log, this proves that another leader has
+committed entries. Without a tie-breaker, the voter waits only for a moment, because the other members might be gone for
+good.
 """
 
 from __future__ import annotations

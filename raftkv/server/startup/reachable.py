@@ -1,4 +1,4 @@
-"""Finds the address to advertise if a node listens on all addresses. Only name lookups reach the network."""
+"""Finds the address to advertise if a node listens on all addresses. It sends no packets, except for DNS lookups."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> s
 
 
 def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:
-    """Advertise this member's host from the member table, if `member update` has made `--initial-cluster` outdated."""
+    """Return `config` with the advertised host taken from the member table, if `member update` has moved this member
+    since `--initial-cluster` was written.
+    """
     is_from_list = any(map(has_wildcard, config.initial_advertise_peer_urls or config.listen_peer_urls))
     hosts = [host_of(url) for url in (member.peerURLs if member else ())]
     if (

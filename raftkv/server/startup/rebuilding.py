@@ -12,10 +12,9 @@
         ▼
     set the old data aside ─► start with an empty data directory ─► catch up ─► vote
 
-The member may have forgotten votes and entries, so its old ID must never take part again. A damaged member's
-acknowledgement does not count for committing the log entry that replaces this member. Every committed entry is
-therefore stored on a quorum that does not include the damaged member. While a damaged member is replaced, the cluster
-tolerates as many further failures as before.
+The member may have lost votes and entries, so its old ID must never take part again. Its acknowledgement does not count
+towards committing the entry that replaces it. Every committed entry is therefore stored on a quorum that does not
+include the damaged member. The replacement does not reduce the number of further failures that the cluster tolerates.
 
 If the node crashes during the replacement, the next start finds the member's new ID in the member table, and continues
 with the next step. The new ID of a replaced member is computed from the old one (`state.machine.successors`). If the
@@ -209,7 +208,8 @@ class _Replacement:
     def _is_ours(self, roster: peer_pb2.Roster) -> bool:
         if self._known is None or roster.cluster_id == self._known.cluster_id:
             return bool(roster.cluster_id)
-        # This member has created a cluster without writes, and the ID of its former cluster does not follow from the flags.
+        # The cluster IDs differ. The roster is still ours if this member lost its data and created an empty cluster,
+        # whose ID, computed from the flags, is not that of its former cluster.
         is_empty = not (self._claim.has_writes or self._claim.write_index_max)
         return is_empty and MemberTable.of(roster.table).has_had(self._known.member_id)
 
@@ -232,8 +232,8 @@ class _Replacement:
         return member.isLearner and not member.name and not is_known
 
     async def _replace(self, member: rpc_pb2.Member, cluster_id: int, addresses: Collection[str]) -> str:
-        """Ask all these addresses to replace this member, which does not know the leader. Returns why not, or an empty
-        text.
+        """Request this member's replacement at all `addresses`, because the leader is unknown. Returns an empty string
+        if any request succeeds, and otherwise the reason for the failure.
         """
         results = await asyncio.gather(*(self._ask(address, member, cluster_id) for address in addresses))
         if not all(results):
@@ -299,7 +299,7 @@ async def leave_when_outvoted(
     while True:
         if differs():
             with suppress(RequestError):
-                # After a restart, this node might not have applied yet that the alarm has ended.
+                # After a restart, this node might not have applied the entry that cleared the alarm yet.
                 await node.read(lambda _: None, timeout_s=CHANGE_S)
                 if differs():
                     raise DataLostError("the data of this member differs from that of the others")

@@ -125,8 +125,8 @@ def _marks_of(target: Path) -> list[Path]:
 def _restoring(target: Path) -> Iterator[Path]:
     """Yield an empty, locked scratch directory for a restore, and remove the files of earlier attempts.
 
-    After a failure, it is emptied and stays as a mark. It is removed only if the input of a first attempt is refused,
-    or if `target` has data by now.
+    After a failure, the directory is emptied but kept, to mark the restore as unfinished. It is removed instead if this
+    was the first attempt and its input was refused, or if `target` has become a data directory meanwhile.
     """
     _check_free(target)
     marks = _marks_of(target)

@@ -1,6 +1,7 @@
 """Sends requests to S3 with botocore, which finds the server and the credentials as the AWS command line does.
 
-Importing botocore and loading its description of S3 are slow, so only the thread of a record imports this module.
+Importing botocore and loading its description of S3 are slow, so this module is imported on first use, on the thread of
+a `Record`.
 """
 
 from __future__ import annotations
@@ -39,11 +40,13 @@ _NOT_CONNECTED: Final = (exceptions.EndpointConnectionError, exceptions.ConnectT
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """Attributes:
-    status: HTTP status.
-    code: S3's name of the error, such as `NoSuchKey`.
-    data: content of the object.
-    has_objects: whether a list of objects has any entry.
+    """A response from S3.
+
+    Attributes:
+        status: HTTP status.
+        code: S3's name of the error, such as `NoSuchKey`.
+        data: content of the object.
+        has_objects: whether a list of objects has any entry.
     """
 
     status: int
@@ -121,8 +124,9 @@ def _client_of(session: Session) -> Any:
     config = Config(
         connect_timeout=TIMEOUT_S,
         read_timeout=TIMEOUT_S,
-        # A repeated write would fail on the condition that its first attempt has changed, and so report a won election
-        # as lost. botocore still follows a redirect to the bucket's region, which is safe: that request was refused.
+        # No retries: if the first attempt of a write succeeded, its retry would fail the condition, and a won election
+        # would be reported as lost. botocore still follows a redirect to the bucket's region, which is safe because the
+        # redirected request was not executed.
         retries={"mode": "standard", "total_max_attempts": 1},
         # Many compatible servers reject the checksums that botocore adds by default.
         request_checksum_calculation="when_required",
@@ -151,7 +155,9 @@ def _system_cas() -> str | bool:
 
 
 def _refuse_to_look_for_region(**_: object) -> None:
-    """After a redirect without a region, botocore calls HeadBucket, and recurses if this call is redirected, too."""
+    """Fail botocore's HeadBucket call. botocore makes it after a redirect that names no region, and would recurse if
+    that call were redirected, too.
+    """
     raise ConfigError("the server redirects the request without naming a region; check the endpoint's URL")
 
 
@@ -172,7 +178,9 @@ def _response_of(parsed: dict[str, Any]) -> Response:
 
 
 def _reason(error: Exception) -> str:
-    """Prefer the error of the socket, because botocore's text omits it or contains addresses of Python objects."""
+    """Describe an error. The underlying socket error is preferred, because botocore's own text omits it or contains
+    addresses of Python objects.
+    """
     cause: BaseException | None = error
     while isinstance(error, exceptions.ConnectionError | exceptions.HTTPClientError) and cause is not None:
         if isinstance(cause, OSError) and not isinstance(cause, exceptions.BotoCoreError):

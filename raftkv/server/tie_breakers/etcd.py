@@ -18,8 +18,8 @@ from raftkv.pb.key_ranges import prefix_end
 from raftkv.server.tie_breakers.record import Stored
 
 ROUNDS_S: Final = (0.5, 2.0)
-"""Time limits for an endpoint to connect and to answer: first for nearby endpoints, then for distant ones. They are
-short, because a cluster without a leader waits for the record.
+"""Time limits for an endpoint to connect and to answer, in the first and the second round over all endpoints. The
+second allows for distant endpoints. Both are short, because a cluster without a leader waits for the record.
 """
 OWN_CLUSTER: Final = (
     "this address leads to the cluster itself; allowed: another cluster, which does not fail with this one"
@@ -79,7 +79,7 @@ class EtcdKey:
         self._caller.close()
 
     def _call(self, path: str, request: Message) -> Any:
-        """Try the endpoints in turn, beginning with the last that answered, unless a write might have been applied.
+        """Try the endpoints in turn, beginning with the last that answered. Stop if a write might have been applied.
 
         Every failure is `Unavailable`, with the reason of the last endpoint.
         """

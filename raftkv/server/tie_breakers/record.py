@@ -21,9 +21,11 @@ T = TypeVar("T")
 CLOSE_S = 0.5
 """When a record is closed, a request in progress gets this time to finish before its thread is abandoned."""
 RACES_MAX: Final = 20
-"""Number of races that check the server of a new record. SeaweedFS 4.09 lets both writers win in most races."""
+"""Maximum number of races (`_race`) that test whether a new record's server has an atomic compare-and-swap. SeaweedFS
+4.09 lets both writers win in most races.
+"""
 RACES_S: Final = 1.0
-"""No further race begins this long after the first one, so that a distant server passes in time."""
+"""Time after which no further race begins, so that the test of a distant server ends in time."""
 SECOND_WRITE_S: Final = 0.5
 """Time to wait for the second write of a race after the first one. SeaweedFS 4.18 delays the loser by two seconds."""
 NO_COMPARE_AND_SET: Final = "the server does not support compare-and-set, which the record needs"
@@ -72,7 +74,7 @@ class DoubtfulPlace(Place, Protocol):
     """A place whose protocol many servers implement, some of them without an atomic compare-and-swap."""
 
     def rivals(self) -> tuple[Place, Place]:
-        """Return the same object twice, with separate connections, for simultaneous writes. The caller closes both."""
+        """Return two places for the same object, with separate connections, for a race. The caller closes both."""
         ...
 
     def undo_creation(self) -> None:
@@ -220,7 +222,7 @@ class _Racer:
 
 def _race(place: DoubtfulPlace, data: bytes, end: float) -> str:
     """Let two connections replace the same version at once, repeatedly until the monotonic time `end`. Some servers
-    test the condition first and store the object later, which writes in sequence cannot show.
+    test the condition and store the object in separate steps, which only concurrent writes can reveal.
 
     Returns the last version as a read reports it, because other members get their versions from reads.
     """

@@ -24,8 +24,8 @@ class S3Object:
     """Implements `DoubtfulPlace` with conditional HTTP requests (`If-Match` and `If-None-Match`).
 
     Args:
-        start: shared with the rival in a race. Preparing a write takes longer than some faulty servers are vulnerable,
-            so both writes wait here until they can be sent together.
+        start: barrier at which the two writes of a race (`rivals`) wait, so that they are sent together. Some faulty
+            servers accept both writes only if they arrive within less time than it takes to prepare one.
     """
 
     def __init__(self, bucket: str, name: str, *, start: threading.Barrier | None = None) -> None:
@@ -92,7 +92,7 @@ class S3Object:
         return stored is not None and stored.version == version
 
     def _version(self, response: Response, outcome: Outcome) -> str:
-        """An empty ETag is an error, because servers treat an empty `If-Match` as no condition."""
+        """Return the ETag. An empty one is an error, because servers treat an empty `If-Match` as no condition."""
         if not response.etag.strip('" '):
             raise self._error(
                 "the response has no ETag, which the record needs; a proxy might have removed it", outcome

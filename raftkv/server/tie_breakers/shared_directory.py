@@ -27,7 +27,7 @@ KEPT: Final = 8
 
 
 class SharedDirectory:
-    """Implements `Place`. The directory must exist, so that a missing mount does not lead to the local disk."""
+    """Implements `Place`. `directory` is never created, so a missing mount cannot put the record on the local disk."""
 
     def __init__(self, directory: Path, name: str) -> None:
         self._parent = directory
@@ -44,7 +44,7 @@ class SharedDirectory:
                 number = self._latest()
                 if not number:
                     return None
-                # Another writer has removed this version of the record in the meantime.
+                # If a writer has removed this version in the meantime, try again.
                 with suppress(FileNotFoundError):
                     return Stored((self._directory / str(number)).read_bytes(), str(number))
 
