@@ -22,7 +22,7 @@ class AsyncAdministration:
         return await self.sender.send_to(calls.status(), endpoint, timeout)
 
     async def members(self, *, linearizable: bool = True, timeout: float | None = None) -> tuple[Member, ...]:
-        """Return the members. With `linearizable=False`, one answers from its own state, which might be outdated."""
+        """Return the members. With `linearizable=False`, a member answers from its own, possibly outdated state."""
         return await self.sender.send(calls.members(linearizable=linearizable), timeout)
 
     async def hash_kv(

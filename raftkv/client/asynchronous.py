@@ -291,8 +291,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
             await kv.transact(order)
 
-        All reads see the same revision, and the writes are applied together. If a key that `function` has read changes
-        in the meantime, it is called again, so it should have no effects except through `attempt`. If it raises an
+        All reads see the same revision, and the writes are applied together. If a key that was read changes in the
+        meantime, `function` is called again, so it should have no effects except through `attempt`. If it raises an
         error, nothing is written. Conflicting transactions of one client run one after the other.
 
         Args:
@@ -322,8 +322,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             config["mode"]          # the value of config/mode, without a request
             await config.wait()     # until something changes
 
-        It keeps its last values while no server can be reached, and is updated until it is closed or garbage-collected,
-        or the client is closed.
+        The dictionary keeps its last values while no server can be reached. It is updated until it is closed or
+        garbage-collected, or the client is closed.
 
         Args:
             prefix: `""` for all keys. The names in the dictionary are the keys without the prefix, as text.
@@ -638,11 +638,10 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         on_crash: OnCrash = "repeat",
         ttl: int = 10,
     ) -> AsyncSchedule:
-        """Run a periodic job in one of the processes that call this method. If it dies, another takes over.
+        """Run a periodic job in one of the processes that call this method. If that process dies, another takes over.
 
             async def clean_up(run):
-                await run.done(kv.op.delete("old"))  # optional: write in the same transaction that marks the run as
-                    done
+                await run.done(kv.op.delete("old"))  # optional: write, and mark the run as done, atomically
 
             kv.every("5m", clean_up)
 
@@ -664,8 +663,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
                 coroutine function, because a plain function blocks the event loop.
             name: name of the schedule, the same in all processes; by default, `schedules/` and the name of the
                 function. The key with this name stores the state of the last run.
-            missed: which periods to run later if no process could begin them within twice the TTL: only the "last"
-                period, "all" periods, or "none".
+            missed: which missed periods to run late: only the "last", "all", or "none". With "none", a period is
+                skipped if no process could begin it within twice the TTL.
             on_crash: if a job fails or its process dies, "repeat" makes up to five attempts, and "skip" only one.
             ttl: seconds after which another process replaces one that has died.
 
@@ -739,8 +738,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
     async def close(self) -> None:
         """Release locks and elections, and close the connections. Later calls raise `Cancelled`.
 
-        Leases from `lease()` are no longer renewed. Locks and elections on them end when they expire, and so do all
-        others if no server answers within half a second.
+        Leases from `lease()` are no longer renewed, and locks that use them end when they expire. If no server answers
+        within half a second, the other locks and elections also remain until their leases expire.
         """
         await self.sender.close()
 

@@ -28,7 +28,7 @@ class Backoff:
         self._pauses: dict[bytes, float] = {}
 
     def pause_s(self, key: bytes) -> float:
-        """Return the seconds to wait before the next change. They are random, so that clients do not retry at once."""
+        """Return the seconds to wait before the next change. They are random, so that clients do not retry together."""
         return random.uniform(0, self._pauses.get(key, 0.0))
 
     def lost(self, key: bytes) -> None:

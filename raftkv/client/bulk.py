@@ -1,7 +1,7 @@
 """Reads and writes many keys at once, with several requests in flight.
 
-Rows are cut into chunks of up to 128 puts and 256 KiB, with no key twice. Up to 8 chunks are in flight, with no key in
-two of them, and they are settled in order.
+Rows are split into chunks of up to 128 puts and 256 KiB. Up to 8 chunks are in flight, and their responses are awaited
+in order. A key never appears twice in one chunk, or in two chunks that are in flight.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Chunk:
 
 
 def chunks(rows: Rows, lease: SupportsIndex) -> Iterator[Chunk]:
-    """Split rows into chunks of limited size, in order. They are read only when the next chunk is requested."""
+    """Split rows into chunks of limited size, in order. Rows are read only when the next chunk is requested."""
     request, keys, size = rpc_pb2.TxnRequest(), set[bytes](), 0
     lease_id = calls.whole("lease", lease)
     for name, value in rows.items() if isinstance(rows, Mapping) else rows:
@@ -89,7 +89,7 @@ class Window:
         self._flying: deque[tuple[Chunk, Sent[TxnResult]]] = deque()
 
     def must_settle(self, chunk: Chunk | None) -> bool:
-        """Whether the oldest chunk in flight must be settled before `chunk` is sent; for None, whether there is one."""
+        """Whether to await the oldest chunk before sending `chunk`. For None, whether any chunk is in flight."""
         if chunk is None:
             return bool(self._flying)
         if len(self._flying) == CHUNKS_IN_FLIGHT:

@@ -33,7 +33,7 @@ Value = str | bytes | int | float | Json
 """A value: bytes, text that is encoded as UTF-8, a number that is stored as text, or `Json`."""
 
 Old = KeyValue | Value | None | EllipsisType
-"""What `replace` expects: a result of `get`, a value, or `...` for any. None, as for a missing key, never matches."""
+"""The argument `old` of `replace`: a result of `get`, a value, or `...` for any value. None never matches."""
 
 Sort = Literal["key", "version", "create_revision", "mod_revision", "value"]
 

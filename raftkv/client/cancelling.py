@@ -1,4 +1,4 @@
-"""Distinguishes the cancellation of a task from that of something else for which the task waits."""
+"""Distinguishes the cancellation of the running task from the cancellation of something that it awaits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`with` and `for` for the objects of the client, once for threads and once for asyncio."""
+"""Base classes that make the client's objects context managers and iterators, for threads and for asyncio."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class Closing(ABC):
-    """Is closed at the end of its `with` block."""
+    """An object that is closed at the end of its `with` block."""
 
     @abstractmethod
     def close(self) -> None: ...
@@ -28,7 +28,7 @@ class Closing(ABC):
 
 
 class AsyncClosing(ABC):
-    """Is closed at the end of its `async with` block."""
+    """An object that is closed at the end of its `async with` block."""
 
     @abstractmethod
     async def close(self) -> None: ...

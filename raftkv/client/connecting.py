@@ -44,7 +44,7 @@ def connect(
     client reads certificate files when it is created, and again for every connection. A renewed certificate therefore
     needs no restart.
 
-    **Users** are logged in by the client, before its first request and whenever the token has expired.
+    **Login.** With a `user`, the client logs in before its first request, and whenever its token has expired.
 
     Args:
         endpoints: "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT"; several as a list or separated by commas. The

@@ -1,7 +1,7 @@
 """Counters that several clients can increment, implemented with compare-and-swap.
 
 One transaction applies all concurrent increments of a key by one client, so its threads do not conflict. Different
-clients can, and `backoff` then makes them pause, so that none loses every time.
+clients can conflict. `backoff` then makes them pause, so that no client loses every time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from raftkv.errors import ConfigError, NotFound, Outcome
 from raftkv.pb import rpc_pb2
 
 SAME_TIME_S: Final = 0.05
-"""A caller waits for the result of a transaction whose deadline is at most this much later than its own."""
+"""A caller waits up to this long past its own deadline for the result of the transaction that carries its increment."""
 KNOWN_MAX: Final = 1000
 """Maximum number of counters whose last value is cached. With a current value, an increment takes one transaction."""
 
@@ -56,7 +56,9 @@ class Increment:
         return Outcome.UNKNOWN if self.sent_until else Outcome.NOT_APPLIED
 
     def expire(self) -> None:
-        """Report a timeout, unless the transaction has nearly the same deadline: its error is more specific."""
+        """Report a timeout to the caller. If the transaction times out at nearly the same time, wait for its error
+        instead, which is more specific.
+        """
         is_told = bool(self.sent_until) and self.sent_until - self.until < SAME_TIME_S
         if not self.counted.done() and not is_told:
             self.counted.set_exception(too_late("earlier increments of this key had no answer yet", self.outcome))

@@ -57,7 +57,9 @@ class AsyncMaintenance:
         return await self._client.sender.send(alarms(), timeout)
 
     async def disarm(self, alarm: Alarm | None = None, *, timeout: float | None = None) -> tuple[Alarm, ...]:
-        """Clear one alarm or all, and return them. NOSPACE is raised again if the database still exceeds its quota."""
+        """Clear one alarm or all, and return the cleared alarms. NOSPACE is raised again if the database still exceeds
+        its quota.
+        """
         active = await self._client.sender.send(alarms(), timeout) if alarm is None else (alarm,)
         return tuple([one for each in active for one in await self._client.sender.send(disarm(each), timeout)])
 
@@ -194,7 +196,7 @@ async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float)
 
 
 async def _begin(connection: Connection, timeout_s: float) -> tuple[GrpcCall, bytes | None]:
-    """Begin the call, with a new login token if the old one has expired. Returns it with its first message."""
+    """Begin the call, with a new login token if the old one has expired. Returns the call and its first message."""
     for may_log_in_again in (True, False):
         await connection.log_in(timeout_s)
         began = time.monotonic()

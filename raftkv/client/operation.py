@@ -101,7 +101,7 @@ thread starts to wait would otherwise run only after the response.
 
 
 class ThreadWaiter:
-    """Lets a thread sleep until a result arrives, on a plain lock: a `Future` takes several times as long."""
+    """Lets a thread sleep until a result arrives. It uses a plain lock, because a `Future` is several times slower."""
 
     __slots__ = ("_exception", "_lock", "_result", "_set")
 

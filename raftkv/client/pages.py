@@ -115,6 +115,6 @@ def _some_pages_behind(first: bytes, last: bytes, common: int) -> bytes:
 
 
 def _next_size(count: int, size: int, took_s: float) -> int:
-    """Return the number of keys for the next page, from the keys, bytes and duration of the last."""
+    """Return the number of keys for the next page, given the key count, size and duration of the previous page."""
     growth = min(_GROWTH_MAX, _PAGE_BYTES / max(size, 1), _PAGE_S / max(took_s, 1e-3))
     return max(1, min(int(count * growth), PAGE_MAX))

@@ -45,7 +45,9 @@ class Sent(Protocol[R_co]):
 
 
 class SendingClient(Protocol):
-    """A client, for objects that send through it. Their reference keeps a blocking client from being collected."""
+    """A client, as seen by the objects that send requests through it. They refer to the client and not to its sender,
+    so that a blocking client is not garbage-collected while they exist.
+    """
 
     @property
     def sender(self) -> Sender: ...
@@ -89,7 +91,7 @@ class Sender:
         raise NotImplementedError
 
     async def send_to(self, operation: Operation[T], endpoint: str | None, timeout: float | None) -> T:
-        """Send a request to `endpoint`; for None, to the one that the client is using."""
+        """Send a request to `endpoint`, or to the client's current endpoint if it is None."""
         if endpoint is None:
             return await self.send(operation, timeout)
         seconds, address = self.seconds(timeout), self.access.address_of(endpoint)

@@ -36,7 +36,7 @@ class SnapshotFile:
         self.size = 0
 
     def write(self, blob: bytes) -> None:
-        """Raises OSError: the file could not be written."""
+        """Write the next part of the snapshot. Raises OSError if the file cannot be written."""
         self._file.write(blob)
         self.size += len(blob)
         tail = self._tail + blob

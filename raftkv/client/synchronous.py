@@ -277,7 +277,7 @@ class Client(Closing):
         return f"<raftkv client of {', '.join(self.endpoints)}{' (closed)' if self._closed else ''}>"
 
     def _kept(self, user: U) -> U:
-        """Make an object refer to this client, which then stays open as long as the object exists."""
+        """Give `user` a reference to this client, so that the client stays open as long as `user` exists."""
         user.client = self
         return user
 

@@ -1,4 +1,4 @@
-"""Transactions that read keys before they write, which are `transact` and `txn` with counters.
+"""Transactions that read keys before they write: `transact`, and a `txn` that contains increments.
 
     read at one revision ─► decide ─► write, if nothing that was read has changed ─► otherwise again
 
@@ -69,7 +69,7 @@ class AttemptBase:
         self._write(operation.op.request_delete_range.key, operation.op)
 
     def _write(self, key: bytes, operation: rpc_pb2.RequestOp) -> None:
-        """Add a write. It replaces an earlier one to the same key, which a transaction can change only once."""
+        """Add a write. It replaces an earlier write to the same key: a transaction can change a key only once."""
         others = [one for one in self._writes.request.success if _key_of(one) != key]
         del self._writes.request.success[:]
         self._writes.request.success.extend([*others, operation])
@@ -127,7 +127,7 @@ class _Transaction:
         return await self._sender.send(calls.txn(builder.request), self.left_s)
 
     async def read(self, key: bytes, revision: int) -> tuple[KeyValue | None, int]:
-        """Read a key at `revision` (0: the current one). Returns it with the revision of the read."""
+        """Read a key at `revision` (0: the current revision). Returns the item and the revision of the read."""
         if revision:
             return await self._sender.send(calls.get(key, revision=revision), self.left_s), revision
         if not self._turn and self._sender.contention.is_expected(key):

@@ -106,7 +106,9 @@ class ExpiryLeases:
         return self._attach(lease, keys, ttl, asked_at)
 
     def forget(self, error: RequestError) -> bool:
-        """If `error` says that a lease is missing, drop all leases: one was revoked, or the store was replaced."""
+        """Return whether `error` reports a missing lease, and if so discard all cached leases. The lease was revoked,
+        or the whole store was replaced.
+        """
         is_gone = error.message == LEASE_NOT_FOUND
         if is_gone:
             self._leases.clear()

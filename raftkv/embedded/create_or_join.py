@@ -1,10 +1,11 @@
 """Decides whether a member without data creates a new cluster, or joins an existing one.
 
-Every host has the same list of hosts. The one with the lowest URL creates the cluster alone, after all others have
-answered that they have no data, and they join it. As long as one host has the data, hosts that have lost theirs join it
-or wait, and never create a second cluster.
+Every host has the same list of hosts. The host with the lowest URL creates a cluster of one member, after all others
+have answered that they have no data. The others then join this cluster. As long as one host has the data, hosts that
+have lost theirs join it or wait, and never create a second cluster.
 
-A member without data serves only `Meet` on its peer port, which exchanges member tables, and returns an empty one.
+A member without data serves only the RPC `Meet` on its peer port. `Meet` exchanges member tables, and this member
+returns an empty table.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ log = logging.getLogger("raftkv.server")
 ASK_AGAIN_S: Final = 0.1
 ADDRESS_ATTEMPTS: Final = 5
 ADDRESS_AGAIN_S: Final = 1.0
-"""Pause between two attempts to connect to the own address, so that another host with it has time to open its port."""
+"""Pause between two checks of this member's address, so that another host with the same address can open its port."""
 
 
 def own_url(urls: Sequence[str]) -> str:
@@ -185,7 +186,7 @@ async def why_foreign(config: ServerConfig, hosts: Sequence[str]) -> str:
 
 
 async def _ask_all(urls: Sequence[str], tls: Tls | None) -> tuple[dict[str, peer_pb2.Roster], str]:
-    """Ask hosts for their member tables. Returns these by URL, and the errors of the silent hosts as text."""
+    """Ask hosts for their member tables. Returns the tables by URL, and one text with the errors of the other hosts."""
     answers = dict(zip(urls, await asyncio.gather(*(_ask(url, tls) for url in urls)), strict=True))
     rosters = {url: found for url, found in answers.items() if isinstance(found, peer_pb2.Roster)}
     return rosters, "; ".join(f"{url}: {found}" for url, found in answers.items() if isinstance(found, str))

@@ -51,7 +51,9 @@ class Settings:
 
     @classmethod
     def from_json(cls, given: dict[str, Any]) -> Settings:
-        """Read settings with fewer or more fields, too: after an upgrade, an old worker might start a new member."""
+        """Read settings, and accept missing or unknown fields: after an upgrade, an old worker might start a new
+        member.
+        """
         known: dict[str, Any] = {field.name: given[field.name] for field in fields(cls) if field.name in given}
         known |= {name: tuple(value) for name, value in known.items() if isinstance(value, list)}
         return cls(**known)
@@ -143,8 +145,9 @@ class Home:
         new_link.replace(link)
 
     def _has_alias(self, alias: Path) -> bool:
-        """Return whether a path belongs to this user, and leads to this directory and not to one that it was copied
-        from. Older versions of raftkv put the sockets into a directory at this path, which is accepted too.
+        """Return whether `alias` belongs to this user and leads to this directory. If the directory is a copy, `alias`
+        leads to the original instead. A real directory at `alias` is accepted too, because older versions of raftkv put
+        the sockets there.
         """
         try:
             return alias.lstat().st_uid == os.geteuid() and (not alias.is_symlink() or alias.samefile(self.directory))
@@ -158,7 +161,9 @@ def _fits(directory: Path) -> bool:
 
 
 def _check_only_ours(path: Path) -> None:
-    """Raise ConfigError if other users have access to the directory, and it has foreign files that they might need."""
+    """Raise ConfigError if the directory has files that are not the member's. Other users might need these files, so
+    the caller must not make the directory private.
+    """
     names = {one.name for one in path.iterdir()} - _OURS - _IGNORED
     foreign = sorted(name for name in names if not name.startswith(("member.", ".node.restoring")))
     if foreign:

@@ -27,7 +27,7 @@ PEER_PORT: Final = 2380
 START_S: Final = 60.0
 LINGER_S: Final = 10.0
 TIMEOUT_S: Final = 10.0
-"""Default timeout of requests. It is longer than usual, because they wait while the only endpoint restarts."""
+"""Default timeout of requests. It is longer than usual, because requests must wait while the only endpoint restarts."""
 _CLUSTER: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 

@@ -54,7 +54,7 @@ HAND_OVER_S: Final = 2.0
 RELEASE_S: Final = 5.0
 """Time for workers to release their locks after SIGTERM, which service managers send to all processes at once."""
 CLUSTER_VERSION_WAIT_S: Final = 86_400.0
-"""For this long after an upgrade, the cluster uses no new features, so that the previous version can return."""
+"""For this long after an upgrade, the cluster uses no new features, so that a rollback is still possible."""
 REPORT_S: Final = 1.0
 """A member that fails to start waits this long, so that its worker can connect and read the reason."""
 LOOK_AGAIN_S: Final = 0.05
@@ -78,7 +78,9 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _take_over(home: Home) -> None:
-    """Stop the running member, and lock `start.lock` for good. Called after the slow imports, to keep the gap short."""
+    """Stop the running member, and lock `start.lock` until this process ends. This runs after the slow imports, to keep
+    the time without a member short.
+    """
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as worker:
         worker.connect(str(home.socket("member")))
         worker.send(b"replace\n")

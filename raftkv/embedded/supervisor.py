@@ -53,7 +53,9 @@ PAUSE_MAX_S: Final = 30.0
 """Maximum pause between two failed starts of the member. The pause doubles each time."""
 REPLACE_AGAIN_S: Final = 2.0
 NEWER_FIRST_S: Final = 2.0
-"""After a member was replaced, older workers wait this long before they start one, so that a newer one is first."""
+"""After a member was stopped for an upgrade, workers with the old version wait this long before they start a member.
+This lets the new version start first.
+"""
 END_S: Final = 15.0
 """Maximum wait for the end of a member. A node needs up to ten seconds if its disk hangs."""
 LOG_LINES_SHOWN: Final = 12
@@ -79,7 +81,7 @@ class Supervisor:
         self._told: dict[str, Any] = {}
         """The last message that the member has sent; `workers.py` describes all messages."""
         self._differences: list[str] = []
-        """The settings of the member that this worker has last warned of."""
+        """The differences from the running member's settings that this worker last warned about."""
         self._may_be_old = True
         """Whether the member might have been started by an older version of the application."""
         self._is_closed = False
@@ -222,7 +224,7 @@ class Supervisor:
                 open_socket.close()
 
     def _replace_older(self, connection: socket.socket) -> None:
-        """Replace a member with an older raftkv than this worker's, as soon as the cluster can do without it."""
+        """Replace the member if it runs an older raftkv than this worker. Waits until the cluster can spare it."""
         version, name = self._told["version"], self._told["name"]
         if not is_newer(__version__, version):
             return
@@ -369,7 +371,9 @@ class Supervisor:
                 raise MemberStartError(f"the member in {self._home.directory} cannot be started: {error}") from None
 
     def _spawn(self, *lock: int) -> ProcessRef:
-        """Start a member, which inherits `start.lock`. Without `lock`, it stops the running one when it can take over."""
+        """Start a member that inherits `lock`, the descriptor of `start.lock`. Without `lock`, the new member stops the
+        running member, and then takes the lock itself.
+        """
         from raftkv.lab.cluster.process import spawn
 
         path = self._home.log
@@ -419,9 +423,10 @@ _children: list[ProcessRef] = []
 
 _supervisors: weakref.WeakSet[Supervisor] = weakref.WeakSet()
 _starting = threading.Lock()
-"""Prevents a fork while this process has `start.lock` open. The child would inherit it, and keep it locked."""
+"""Prevents a fork while this process has `start.lock` open. The child would inherit the file, and keep it locked."""
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
-# Registered second, so that it runs first: a thread must be able to take `_starting` until it has ended.
+# This hook is registered second, so it runs first before a fork. It waits for threads that might still need
+# `_starting`, which the hook above locks.
 park_during_forks(lambda: [one for one in list(_supervisors) if one.is_watching])

@@ -23,7 +23,7 @@ from raftkv.embedded.directory import Settings
 from raftkv.net.listeners.ports import bound_sockets
 
 FIRST_WORKER_S: Final = 30.0
-"""A new member stops if no worker connects within this time: the one that started it might have been killed."""
+"""A new member stops if no worker connects within this time. The worker that started it might have been killed."""
 
 
 class Attendance:
@@ -131,7 +131,9 @@ class _Worker(asyncio.Protocol):
             self._attendance.replacing.set()
 
     def eof_received(self) -> bool:
-        """The worker leaves. If it was the last and the member stops, the connection stays open until the end."""
+        """Handle a worker that leaves. If the member now stops, keep the connection open, so that the worker can wait
+        for the member's end.
+        """
         self._attendance.left(self)
         if not self._attendance.ends_now:
             self.transport.write(b'{"state": "stays"}\n')

@@ -63,7 +63,9 @@ def cluster(
 
 
 class Cluster:
-    """Nodes n1, n2, … on this host. Create it with `cluster`. Its methods block, so with asyncio use a thread."""
+    """A cluster of the nodes n1, n2, … on this host. Create it with `cluster`. Its methods block, so with asyncio, call
+    them on a thread.
+    """
 
     def __init__(self, local: LocalCluster) -> None:
         self._local = local
@@ -146,7 +148,7 @@ class Cluster:
         return f"<raftkv cluster of {', '.join(f'{name}: {self._local.process_state(name)}' for name in self.names)}>"
 
     def _named(self, what: str, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Return `names`, or raise ConfigError if there are none: only `start` defaults to all nodes."""
+        """Return `names`, or raise ConfigError if it is empty. Only `start` may be called without names."""
         if not names:
             raise ConfigError(f"{what} needs the names of nodes: {', '.join(self.names)}")
         return names

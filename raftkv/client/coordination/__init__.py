@@ -7,9 +7,9 @@
                                          └ Ownership    lost with the lease or the key
 
 The client renews a lease three times per TTL, with ordinary calls. The owner of a lease uses its own clock to decide
-whether the lease has expired. A process that was paused for too long therefore notices the loss of its lease at the
-next check. While a process is paused, it cannot notice that its lease is lost. Therefore everything that a lock
-protects must check its fencing token, as in `kv.txn().when(lock.fence)`.
+whether the lease has expired. A process that was paused for too long therefore notices the loss at its next check. It
+can also be paused just after a check, however, so everything that a lock protects must check the fencing token, as in
+`kv.txn().when(lock.fence)`.
 
 Locks and elections use the same queue of keys as etcd's Go client (`raftkv.pb.key_queue_requests`). Cleanup, such as
 releasing a lock, runs in tasks that belong to the client (`loop_tasks.to_its_end`), because the caller's own task might have

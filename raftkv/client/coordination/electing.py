@@ -1,4 +1,6 @@
-"""Elections for asyncio and for threads. The first candidate in a queue of keys leads, and its key has its value."""
+"""Elections for asyncio and for threads. The first candidate in a queue of keys leads, and publishes a value in its
+key.
+"""
 
 from __future__ import annotations
 
@@ -100,7 +102,7 @@ class AsyncElection(AsyncQueueMember):
         await self._release(self._timeout)
 
     async def leader(self) -> KeyValue | None:
-        """Return the leader's key and the value of this key; None if there is no leader."""
+        """Return the leader's key with its value; None if there is no leader."""
         _, leader = await self._queue.owner()
         return leader
 

@@ -73,7 +73,7 @@ class KeyQueue:
         return requests.is_member(self.prefix, item)
 
     async def enter(self, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
-        """Enter the queue with a key on `lease`, unless it has one already. Returns this key and its value."""
+        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value."""
         lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, value)
         key = request.compare[0].key
@@ -114,12 +114,12 @@ class KeyQueue:
             raise LeaseLost(f"the key {place.key!r} is gone: another client might be the owner now")
 
     async def is_first(self, place: QueueEntry) -> bool:
-        """Return whether no other member is before this one. Only `turn` checks that its key still exists."""
+        """Return whether no member is ahead of this one. Unlike `turn`, this does not check that its key exists."""
         _, before = await self._last_before(place, timeout=self._timeout)
         return before is None
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
-        """Wait until one revision shows this member's key first. Returns its latest entry; None if it was deleted."""
+        """Wait until this member is first in the queue. Returns its updated entry; None if its key was deleted."""
         while True:
             revision, first = await self.owner(timeout=math.inf)
             if first is not None and place.is_same(first):
@@ -139,7 +139,7 @@ class KeyQueue:
         return (await self.owner())[1] is not None
 
     async def deleted(self, place: QueueEntry) -> None:
-        """Wait until the member's key is deleted or detached from its lease, unless it is already."""
+        """Wait until the member's key is deleted or detached from its lease. This might have happened already."""
         seen: QueueEntry | None = place
         while seen is not None and not await self._has_left(seen):
             seen = await self._look(seen)

@@ -20,7 +20,7 @@ from typing import Final, Protocol
 from raftkv.errors import LeaseLost
 
 RENEWALS_PER_TTL: Final = 3
-"""Number of renewals per TTL. The client renews a lease so often that the lease survives two failed renewals."""
+"""With three renewals per TTL, a lease survives two failed renewals."""
 
 
 class Validity(Protocol):
@@ -96,7 +96,9 @@ class LeaseValidity:
             return 0.0 if self._check() else self._expires_at - self._clock()
 
     def expires_in(self) -> float:
-        """Seconds until the servers expire the lease without a renewal, even after `end`; 0 or less if they have."""
+        """Return the seconds until the lease's TTL runs out; 0 or less if it has. Unlike `remaining`, this ignores
+        `end`.
+        """
         return self._expires_at - self._clock()
 
     def renew_in(self) -> float:
@@ -121,7 +123,9 @@ class LeaseValidity:
             listener()
 
     def abandon(self, why: str) -> None:
-        """In a forked child, leave the lease to the parent. Lock and listeners belonged to threads that are gone."""
+        """End the lease in a forked child, because it belongs to the parent. This also discards the thread lock and the
+        listeners, whose threads do not exist in the child.
+        """
         self._lock = threading.Lock()
         self._listeners.clear()
         if self._end is None:

@@ -1,6 +1,7 @@
 """Leases for asyncio. A task renews a lease until it is revoked or lost.
 
-The client chooses the ID of a lease, so that it can repeat a grant whose response is lost without getting two.
+The client chooses the ID of a lease. If the response to a grant is lost, it can therefore repeat the request without
+creating a second lease.
 """
 
 from __future__ import annotations
@@ -131,7 +132,7 @@ class AsyncLease:
         return self.validity.granted_ttl
 
     def turn_for(self, prefix: bytes) -> LocalTurn:
-        """Return the turn of all locks with this lease and prefix. They share one key, so they wait for each other."""
+        """Return the `LocalTurn` of the locks with this lease and prefix. They share one key, so they take turns."""
         turn = self._turns.get(prefix)
         if turn is None:
             turn = self._turns[prefix] = LocalTurn()
@@ -159,7 +160,7 @@ class AsyncLease:
         return self.validity.lease_id
 
     async def start(self) -> None:
-        """Request the lease, and renew it from then on. This method can be called several times, also at once."""
+        """Request the lease, and renew it from then on. Can be called several times, even concurrently."""
         async with self._starting:
             if self._given is None:
                 await self._start()
@@ -269,14 +270,14 @@ class AsyncLease:
     # The client's loop ------------------------------------------------------------------------------------------------
 
     def use(self, engine: Engine) -> None:
-        """Renew the lease on this event loop, or revoke it if an earlier one ended before it could."""
+        """Start renewing the lease on `engine`. If its revocation is still pending, revoke it instead."""
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
         else:
             self._keeper = engine.spawn(self._keep(engine))
 
     def end_with_client(self) -> Operation[None] | None:
-        """End the renewals of the closed client. Returns a request that revokes the lease; None to let it expire."""
+        """End the lease because the client is closed. Returns a request that revokes it; None to let it expire."""
         self._is_client_closed = True
         self.validity.end("the client is closed", is_lost=False)
         return lease_calls.revoke(self.id) if self._goes_with_client or self._is_to_be_revoked else None
@@ -338,7 +339,9 @@ class AsyncLease:
 
 
 def with_reported_errors(callback: Callable[[T], object] | None) -> Callable[[T], None] | None:
-    """Wrap a callback so that its exceptions go to the event loop, and other callers still learn of the loss."""
+    """Wrap a callback so that its exceptions go to the event loop's exception handler. A failing `on_lost` then does
+    not keep other listeners from being called.
+    """
     if callback is None:
         return None
 

@@ -19,7 +19,7 @@ _GRAIN_S: Final = 0.001
 
 
 class LeaseLostEvent(LossEvent):
-    """Like a `threading.Event`, which only the client sets: when a lease, a lock or an election is lost."""
+    """Like a `threading.Event`, which the client sets when a lease, a lock or an election is lost."""
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
@@ -109,7 +109,9 @@ class Lease:
 
 
 def in_a_thread(callback: Callable[[Any], object] | None, subject: object) -> Callable[[object], object] | None:
-    """Wrap a callback so that it gets `subject` on a new thread. It might wait for the client's own thread."""
+    """Wrap a callback so that it is called with `subject` on a new thread. On the client's own thread, a callback that
+    uses the client would deadlock.
+    """
     if callback is None:
         return None
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 LOOK_S: Final = 0.5
-"""Interval at which waiting callers check whether the holder's thread has ended, which nothing reports."""
+"""Interval at which waiting callers check whether the holder's thread has ended. There is no notification for that."""
 
 CONTENDED_S: Final = 1.0
 """Time after a conflict during which transactions that use the same key run one after the other."""
@@ -44,8 +44,8 @@ class LocalTurn:
 
     Attributes:
         number: number of the current or last turn, from 1.
-        left_behind: the call of `KeyQueue.enter` in an earlier turn whose key was not deleted yet. That key stays while
-            its lease is renewed, and could be mistaken for the key of the next turn.
+        left_behind: the `KeyQueue.enter` call of an earlier turn, if the key that it created was not deleted yet. That
+            key stays while its lease is renewed, and could be mistaken for the key of the next turn.
         member: returns the lock or election of the last turn; None if it does not exist any more.
     """
 
@@ -70,7 +70,8 @@ class LocalTurn:
         return self._holder is None or (self._is_over() and not _is_alive(self.holder))
 
     async def take(self, caller: Caller, is_over: Callable[[], bool]) -> int:
-        """Wait for the turn, unless `caller` has it, and begin a new one. Returns its number for `give_back`.
+        """Begin a new turn for `caller`, after waiting for other callers if necessary. Returns its number for
+        `give_back`.
 
         `is_over` returns whether the lock or election of this turn is lost.
         """
@@ -120,7 +121,7 @@ def _is_alive(caller: Caller | None) -> bool:
 
 
 class Contention:
-    """Keys on which this client's transactions have recently conflicted. Those that use them take turns."""
+    """Keys on which this client's transactions have recently conflicted. Transactions on these keys take turns."""
 
     def __init__(self) -> None:
         self.turn = LocalTurn()

@@ -67,8 +67,7 @@ class AsyncLock(AsyncQueueMember):
         try:
             return await self._stand(b"", wait, what, caller=caller)
         except DeadlineExceeded as error:
-            # If a server has answered that another client holds the lock, the error text begins with the text in
-            # `what`. The texts of all other errors begin differently.
+            # The error text begins with `what` only if the time ran out while another client held the lock.
             if blocking is None or not error.message.startswith(what):
                 raise
             return False

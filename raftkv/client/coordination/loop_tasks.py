@@ -23,19 +23,21 @@ T = TypeVar("T")
 
 ATTEMPT_MIN_S: Final = 1.0
 ATTEMPT_MAX_S: Final = 5.0
-"""Bounds for one attempt of a repeatable call, which otherwise gets half of the remaining time. The next attempt goes
-to another endpoint if possible.
+"""One attempt of a repeatable call gets half of the remaining time, within these bounds. The next attempt goes to
+another endpoint if possible.
 """
 PAUSE_S: Final = 0.05
 """Pause before a failed call is sent again."""
 CLEANUP_S: Final = 0.5
-"""Maximum time for which a cancelled caller waits for cleanup, such as a release. It then goes on in the background."""
+"""Maximum time for which a cancelled caller waits for cleanup, such as a release. The cleanup then continues in the
+background.
+"""
 
 
 class LoopTask(Protocol):
-    """A task on a client's event loop, which restarts in the parent after a fork.
+    """A background task of a client. `use` starts it on each new event loop, for example in the parent after a fork.
 
-    The child calls `leave_to_parent`, and runs the task too if that returns True.
+    A forked child calls `leave_to_parent`, and runs the task too if that returns True.
     """
 
     def use(self, engine: Engine) -> None: ...

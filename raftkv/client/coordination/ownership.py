@@ -43,7 +43,7 @@ class Ownership:
         self._lease = lease
         self._on_lost = on_lost
         self._end: str | None = None
-        """If the lock or election has ended although its lease was still valid, `_end` contains the reason."""
+        """Why the ownership has ended; None while it lasts, or if only the end of the lease has ended it."""
         self._listeners: set[Callable[[], None]] = set()
         self._watching: asyncio.Task[None] | None = None
 

@@ -76,8 +76,7 @@ class AsyncQueueMember:
         lease: a lease that the caller has created, and that this object does not revoke. By default, each attempt to
             get the lock or the leadership uses a new lease.
         on_lost: function that is called with this object when the lock or the leadership is lost.
-        queue: the queue of the clients that request the lock or election. In the default queue, only the first client
-            owns the lock or election.
+        queue: the queue in which members wait. By default, a `KeyQueue`, whose first member is the only owner.
         """
         self.name = name
         self._home = home
@@ -114,7 +113,9 @@ class AsyncQueueMember:
 
     @property
     def fencing_token(self) -> int:
-        """The create revision of this member's key. Every later owner has a greater one. It remains after a loss."""
+        """The create revision of this member's key. Every later owner has a greater token. It can still be read after
+        the ownership is lost.
+        """
         return self.hold.place.revision
 
     @property
@@ -140,7 +141,7 @@ class AsyncQueueMember:
         return self._is_ours and self._turn.holder is caller and self._turn.number == self._turn_number
 
     async def settled(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
-        """Wait until the interrupted thread `caller` has left the queue, in which the task `standing` waited for it."""
+        """Clean up after the thread `caller` was interrupted: wait for its task `standing`, and leave the queue."""
         if standing is not None:
             await asyncio.wait((standing,))
         if self.is_in_hands_of(caller):  # The interrupted thread had just received the lock or election.
@@ -154,12 +155,12 @@ class AsyncQueueMember:
     # Blocks -----------------------------------------------------------------------------------------------------------
 
     def enter_block(self, caller: Caller, *, has_turn: bool) -> None:
-        """Record that a caller has entered a `with` block. `has_turn`: it is the owner already."""
+        """Record that `caller` has entered a `with` block. `has_turn` is True if it is the owner already."""
         self._blocks.append(Block(weakref.ref(caller), self._turn_number if has_turn else 0))
 
     def leave_block(self, caller: Caller) -> bool:
-        """End a `with` block, which might have begun in another thread or task. Returns whether to release, which it
-        must not if another caller has become the owner.
+        """End a `with` block, which might have begun in another thread or task. Returns whether to release the lock or
+        election: False if another caller has become the owner.
         """
         of_caller = [block for block in self._blocks if block.caller() is caller]
         of_turn = [block for block in self._blocks if block.turn == self._turn_number]
@@ -214,7 +215,7 @@ class AsyncQueueMember:
         Args:
             value: value of this member's key.
             wait: seconds; None: no limit.
-            otherwise: error text if they pass.
+            otherwise: error text if `wait` runs out.
             caller: the thread or task that wants to be the owner.
             is_patient: if False, return False at once when another member is first.
         """
@@ -242,9 +243,8 @@ class AsyncQueueMember:
                     if not has_stood:
                         raise Unreachable(f"{NO_ANSWER} within {wait:g} s", outcome=Outcome.NOT_APPLIED) from None
                 raise not_in_time(otherwise, wait) from None
-            # After the client was closed, it cannot delete its key from the queue. While the process forks, the client
-            # is closed only for a short time. After the fork, the client can use the same key again, and keeps its
-            # place in the queue.
+            # A closed engine cannot delete the key. If it was closed only for a fork, the client uses the same key
+            # afterwards, and keeps its place in the queue.
             if number and not engine.is_closed:
                 with contextlib.suppress(RequestError):
                     # The original error is more useful than an error from the cleanup.
@@ -292,7 +292,9 @@ class AsyncQueueMember:
     # Leaving ----------------------------------------------------------------------------------------------------------
 
     async def _release(self, timeout: float) -> bool:
-        """Release, or delete the key that an earlier release has left. Returns False if the key was gone."""
+        """Release the ownership, or delete the key that a failed release has left behind. Returns False if the key was
+        already gone.
+        """
         if self._is_ours:
             return await self._vacate(timeout)
         if self._turn.left_behind is None:
@@ -337,8 +339,8 @@ class AsyncQueueMember:
             raise
 
     async def _delete_left_behind(self, timeout: float) -> bool:
-        """Delete a key that the previous owner might have left on the caller's lease, where it would stay until the
-        lease ends. Returns False if it was gone.
+        """Delete the key that an earlier turn might have left behind. It is attached to the caller's lease, and would
+        otherwise stay until that lease ends. Returns False if the key was already gone.
         """
         entering = self._turn.left_behind
         if entering is None:

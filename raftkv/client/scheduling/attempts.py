@@ -1,4 +1,6 @@
-"""The attempts of queued jobs and of periodic runs. A busy node and an orderly stop are not failures of the job."""
+"""Retry rules for queued jobs and periodic runs. Neither a busy node nor an orderly stop, such as Ctrl-C, counts as a
+failure of the job.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +17,21 @@ from raftkv.client.sending import Sender
 from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
 
 log: Final = logging.getLogger("raftkv.jobs")
-"""It has no handler, so Python prints its warnings and errors in programs that do not configure logging."""
+"""This logger has no handler, so Python prints its warnings and errors in programs that do not configure logging."""
 
 T = TypeVar("T")
 
 ATTEMPTS_MAX: Final = 5
-"""Attempts after which a job or a run is given up. One that crashes its process would be repeated forever."""
+"""Attempts after which a job or a run is given up. Without a limit, a job that crashes its process would be repeated
+forever.
+"""
 BUSY_PAUSE_MIN_S: Final = 0.05
 BUSY_PAUSE_MAX_S: Final = 2.0
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
 
 def is_orderly(error: BaseException) -> bool:
-    """Return whether an exception stops a worker on request. An exit with an error status is a failure."""
+    """Return whether an exception is a request to stop: Ctrl-C, a cancellation, or an exit without an error status."""
     if isinstance(error, SystemExit):
         return error.code in _ORDERLY_STATUSES
     return isinstance(error, KeyboardInterrupt | asyncio.CancelledError)

@@ -78,8 +78,7 @@ class TakenRun:
             idempotency key.
         at: time at which the period begins, in UTC.
         attempt: number of this attempt, from 1. An attempt that an orderly stop has interrupted is not counted.
-        lost: an event that is set when this process loses the leadership. If the leadership is lost, another process
-            repeats the run.
+        lost: an event that is set when this process loses the leadership. Another process then repeats the run.
     """
 
     def __init__(self, schedule: PeriodicJob, term: Any, state: RunState, revision: int) -> None:
@@ -180,7 +179,7 @@ class PeriodicJob:
         self._lease: Any = None
         self._pause_s = PAUSE_MIN_S
         self._unconfirmed: RunState | None = None
-        """The state of a run that was sent, but not confirmed as stored. The job was not called for it yet."""
+        """The "begun" state whose write is not confirmed yet. The job has not been called for this attempt."""
         self._lock = threading.Lock()
         """Protects `_is_closed` and `_is_running`."""
         self._is_closed = False
@@ -234,7 +233,7 @@ class PeriodicJob:
         raise LeaseLost(f"{self!r} is led by another process: nothing was written")
 
     async def _run(self) -> None:
-        """Lead the schedule, again after each loss of the leadership, until it or the client is closed."""
+        """Lead the schedule until it or the client is closed. After losing the leadership, compete for it again."""
         while not self.is_closed():
             try:
                 await self._lead()
@@ -331,7 +330,7 @@ class PeriodicJob:
             await progress.end(is_interrupted=is_interrupted and os.getpid() == self._pid)
 
     def _refund(self, state: RunState, revision: int) -> rpc_pb2.TxnRequest:
-        """Create a transaction that takes back the attempt begun at `revision`, unless the state has changed since."""
+        """Create a transaction that undoes the count of the attempt begun at `revision`, if the state is unchanged."""
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(replace(state, attempt=state.attempt - 1)))
         txn = TxnBuilder().when(KeyReference(self.name).mod_revision == revision)
         return txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put))).request
@@ -379,7 +378,7 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
         return taken
 
     def _call_on_loop(self, run: AsyncRun) -> object:
-        """Call the job. A plain function does all its work here, while no lease can be renewed."""
+        """Call the job. A plain function blocks the event loop until it returns, so no lease is renewed meanwhile."""
         began = time.monotonic()
         try:
             return self._job(run)

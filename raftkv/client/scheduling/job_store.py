@@ -56,8 +56,10 @@ class JobStore:
         return calls.put_request(self.jobs + job_id.encode(), value)
 
     def page(self, after: bytes, last: bytes | None) -> rpc_pb2.TxnRequest:
-        """Create a transaction that reads the jobs after `after` up to `last` (None: the end) and their claims, without
-        values. The claims begin after `after`, too, or those of a full page would exceed the limit.
+        """Create a transaction that reads a page of jobs and their claims, without values.
+
+        The page begins after the key `after`, and ends at `last` (None: no end). The claims are read from the same
+        position, because earlier claims would use up the limit.
         """
         claims = self.taken + after[len(self.jobs) :] + b"\0"
         end = requests.end_of(self.jobs) if last is None else last + b"\0"
@@ -83,7 +85,9 @@ class JobStore:
         return bool(released - finished)
 
     def claim(self, job: KeyValue, lease: int, worker: bytes) -> rpc_pb2.TxnRequest:
-        """Create a transaction that takes a free job. It can be repeated: `claimed` recognizes an earlier attempt."""
+        """Create a transaction that takes a free job. It is safe to repeat, because `claimed` recognizes a claim that
+        an earlier copy has created.
+        """
         claim = self.taken + job.key[len(self.jobs) :]
         count = rpc_pb2.PutRequest(key=job.key, ignore_value=True)
         take = rpc_pb2.PutRequest(key=claim, value=worker, lease=lease)
@@ -107,8 +111,8 @@ class JobStore:
         return TxnBuilder().when(job.claim.is_held).then(*deletes).otherwise(OPERATIONS.get(job.claim.key))
 
     def set_aside(self, job: KeyValue) -> rpc_pb2.TxnRequest:
-        """Create a transaction that moves a job, with its value, to the failed jobs. The transaction also deletes the
-        worker's claim on the job. In any case, its last operation reads the failed job, so it can be repeated.
+        """Create a transaction that moves a job to the failed jobs, and deletes its claim. Both branches end by reading
+        the failed job, so a repeated transaction returns the same result.
         """
         job_id = job.key[len(self.jobs) :]
         put = rpc_pb2.PutRequest(key=self.failed + job_id, value=job.value)

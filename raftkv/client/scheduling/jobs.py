@@ -49,7 +49,7 @@ class TakenJob:
         self._lease = lease
         self._is_over = False
         self._entered_by = os.getpid()
-        """The process that has entered the `with` block. A child that is forked within the block also leaves it."""
+        """The process that has entered the `with` block. A child forked within the block must not end the job."""
 
     @property
     def value(self) -> bytes:
@@ -97,7 +97,7 @@ class TakenJob:
         self._is_over = True
 
     async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: float | None = None) -> None:
-        """Return the job with `work`, which continues in the background after the timeout."""
+        """Run `work`, which returns the job to the queue. After the timeout, it continues in the background."""
         self._is_over = True
         sender = self._client.sender
         seconds = sender.seconds(timeout)
@@ -119,7 +119,9 @@ class TakenJob:
                     raise
 
     async def _end(self, error: BaseException | None) -> bool:
-        """End a `with` block: complete the job, or return it after an exception. True if that was logged and ends."""
+        """End a `with` block: complete the job, or return it to the queue after an exception. Returns True if the
+        exception was logged and must not propagate.
+        """
         if os.getpid() != self._entered_by:
             return False
         if error is None and not self._is_over:
@@ -129,8 +131,8 @@ class TakenJob:
                 error = failure
         if error is None or self._is_over:
             return False
-        # If nobody has cancelled this worker, the block has awaited another task that was cancelled. The exception would
-        # otherwise end one worker after the other without a message.
+        # A CancelledError in a worker that was not cancelled comes from a task that the block has awaited. It counts as
+        # a failure of the job, which would otherwise silently end every worker that takes it.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
             log.error("%r has failed", self, exc_info=error)
             await self._return(partial(self._put_back, repr(error)))
@@ -157,8 +159,7 @@ class AsyncJob(TakenJob):
     worker can take the job at once.
 
     Attributes:
-        lost: an event that is set when the worker's lease is lost. If the lease is lost, another worker can take the
-            job.
+        lost: an event that is set when the worker's lease is lost. Another worker can then take the job.
     """
 
     def __init__(self, *job: Any) -> None:
@@ -207,7 +208,7 @@ class Job(TakenJob):
     another worker can take the job at once.
 
     Attributes:
-        lost: an event that is set when the worker's lease is lost. If the lease is lost, another worker gets the job.
+        lost: an event that is set when the worker's lease is lost. Another worker can then take the job.
     """
 
     def __init__(self, *job: Any) -> None:

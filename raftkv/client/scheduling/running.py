@@ -23,14 +23,14 @@ from raftkv.pb import rpc_pb2
 
 
 class RunInProgress:
-    """Accompanies one call of a periodic job, as a task of the client (`LoopTask`). It warns when the call takes longer
-    than its period, and gives the attempt back if the client is closed during the call.
+    """Monitors one call of a periodic job, as a task of the client (`LoopTask`). It warns when the call takes longer
+    than its period. If the client is closed during the call, it sends `refund`.
 
     Args:
         sender: sends the requests of the client.
         run_id: names the run in warnings.
         period_s: length of the period.
-        refund: a transaction after which this attempt does not count; None: it always counts.
+        refund: a transaction that undoes the count of this attempt; None: the attempt always counts.
     """
 
     def __init__(self, sender: Sender, run_id: str, period_s: int, refund: rpc_pb2.TxnRequest | None) -> None:
@@ -130,8 +130,8 @@ def check_result(result: object, *, may_be_awaitable: bool) -> None:
 
 @contextmanager
 def ending_forked_children() -> Iterator[None]:
-    """End a child process that was forked within the block, as soon as it leaves the block. The child of a schedule's
-    thread has no main thread that could end it.
+    """End a child process that was forked within the block, as soon as it leaves the block. A child forked from a
+    schedule's thread has only that thread, so no main thread would end it.
     """
     parent, status = os.getpid(), 0
     try:

@@ -35,8 +35,8 @@ class Slots(Generic[L]):
         return slot
 
     def _left(self, caller: Caller) -> L:
-        """Return the slot to release: the last that `caller` took. If it has none, its block began in another thread or
-        task, and the last of all is returned.
+        """Remove and return the slot that `caller` took last. If it has none, its block began in another thread or
+        task, so return the slot that any caller took last.
         """
         of_caller = [held for held in self._held if held[0]() is caller]
         held = (of_caller or self._held)[-1]

@@ -1,4 +1,4 @@
-"""Takes jobs from a queue, on the client's event loop. Each gets a claim: a key on the worker's lease."""
+"""Takes jobs from a queue, on the client's event loop. A taken job has a *claim*: a key on the worker's lease."""
 
 from __future__ import annotations
 
@@ -36,13 +36,15 @@ SPREAD: Final = 4
 """With n other workers, the next job is chosen at random from the first `SPREAD` * n + 1 free ones."""
 RIVALS: Final = 16
 RIVALS_S: Final = 1.0
-"""For this long after another worker took a job first, at least `RIVALS` other workers are assumed."""
+"""After losing a job to another worker, a worker assumes for this long that there are at least `RIVALS` others."""
 TRIES: Final = 3
 """Number of jobs that a worker tries to take before it reads the list of jobs again."""
 
 
 class Worker:
-    """The jobs taken through one queue object. They return to the queue if it is collected or its process dies."""
+    """Takes jobs for one queue object. They return to the queue if this worker is garbage-collected or its process
+    dies.
+    """
 
     def __init__(self, home: EngineProvider, store: JobStore, ttl: int, *, timeout: float) -> None:
         self._home = home
@@ -51,13 +53,14 @@ class Worker:
         self._timeout = timeout
         self._granting: asyncio.Future[AsyncLease] | None = None
         self._near: bytes | None = None
-        """Last job of the latest response with free jobs. The next read first ends there, because servers count all
-        keys in a requested range.
+        """Key at which the next search for jobs stops at first: the end of the last page that had free jobs. A short
+        range is cheaper, because servers count all keys in a requested range.
         """
         self._next: deque[KeyValue] = deque()
         """Jobs that were free at the last read. They are taken in order, until another worker takes one of them."""
         self._interrupted: dict[bytes, tuple[KeyValue, bytes]] = {}
-        """Jobs whose claim a fork has interrupted, so that its result is unknown: the job and the claim's value by key.
+        """Claims whose result is unknown because a fork interrupted them. Maps a job's key to the job and the claim's
+        value.
         """
         self._lost_at = -RIVALS_S
         """The last time at which this worker tried to take a job, but another worker was faster."""
@@ -67,7 +70,9 @@ class Worker:
             lease.let_expire()
 
     async def take(self, limit: asyncio.Timeout) -> tuple[Claimed, AsyncLease]:
-        """Wait for a job within `limit`, and take it. A claim that has begun gets more time: it counts as an attempt."""
+        """Wait for a job within `limit`, and take it. `limit` is extended while a claim is in flight, because even an
+        abandoned claim uses up one of the job's attempts.
+        """
         while True:
             revision, jobs = await self._find()
             for job in jobs:
@@ -103,9 +108,9 @@ class Worker:
     async def give_back(self, job: Claimed) -> None:
         """Release a job that has not failed, and leave it at least three attempts.
 
-        The version of a key counts the attempts, and only a new key has a lower version. One transaction cannot delete
-        and create the same key, so a job gets new attempts by moving to the failed jobs and back. If the process is
-        killed between the two moves, the job stays there. A job therefore moves only when its attempts run short.
+        The version of the job's key counts the attempts, and can only be reset by deleting and recreating the key. One
+        transaction cannot do both, so the job moves to the failed jobs and back. If the process is killed between the
+        two moves, the job stays among the failed jobs. It is therefore moved only when it has few attempts left.
         """
         if job.item.version - 1 < RENEWAL_ATTEMPT:
             await self.release(job)
@@ -159,7 +164,7 @@ class Worker:
         )
 
     async def _find(self) -> tuple[int, list[KeyValue]]:
-        """Return the revision of a read, and some of the first jobs that were free at it."""
+        """Return the revision of a read, and some of the oldest jobs that were free at this revision."""
         if self._interrupted:
             return 0, [job for job, _ in self._interrupted.values()]
         if self._next:

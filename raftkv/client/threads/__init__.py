@@ -1,5 +1,6 @@
 """The blocking client runs its event loop on a separate thread, and other threads wait for the results.
 
-Ctrl-C can interrupt a waiting thread at any step. It therefore waits only on a plain `threading.Lock` (`LoopCall`), and
-never keeps a lock that the event loop needs. `forwarding.py` derives the blocking methods from the asyncio ones.
+Ctrl-C can interrupt a waiting thread at any step. The thread therefore waits only on a plain `threading.Lock`
+(`LoopCall`), and never keeps a lock that the event loop needs. `forwarding.py` derives the blocking methods from the
+asyncio ones.
 """

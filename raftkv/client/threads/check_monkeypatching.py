@@ -17,7 +17,9 @@ _PATCHERS: Final = (
 
 
 def check_threads() -> None:
-    """Raise ConfigError if gevent or eventlet has replaced threads: the event loop would block all others forever."""
+    """Raise ConfigError if gevent or eventlet has replaced threads with greenlets. The client's event loop would block
+    all other greenlets forever.
+    """
     for name, module, question, part, instead in _PATCHERS:
         patcher: Any = sys.modules.get(module)
         if patcher is not None and getattr(patcher, question)(part):

@@ -17,7 +17,7 @@ class Parkable(Protocol):
 
 
 def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
-    """Park the objects that `find` returns during every fork. Those of later registrations are parked first."""
+    """Park the objects that `find` returns during every fork. Objects that were registered later are parked first."""
     forking = threading.Lock()  # Two threads can fork at the same time.
     parked: list[Parkable] = []
 

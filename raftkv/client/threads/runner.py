@@ -39,14 +39,16 @@ _FORKED: Final = "grpcio channels do not survive a fork; create new channels and
 class LoopCall(Generic[T]):
     """Runs a coroutine on the event loop (`begin`) for a thread that waits for it (`wait`, `give_up`).
 
-    A signal handler can raise an exception at any step of the main thread. Within a `threading.Condition`, which
-    `concurrent.futures.Future` and `threading.Event` contain, this can leave it locked, and the event loop then hangs
-    when it reports the result. This class therefore uses only a plain lock, which is acquired in a single step of C
-    code, and changes shared data only by single assignments.
+    A signal handler can raise an exception at any step of the main thread. This can leave a `threading.Condition`
+    locked, and the event loop would then hang when it reports the result. Both `concurrent.futures.Future` and
+    `threading.Event` contain such a condition. This class therefore uses only a plain lock, which is acquired in a
+    single step of C code, and changes shared data only by single assignments.
     """
 
     def __init__(self, work: Callable[[Engine], Coroutine[Any, Any, T]]) -> None:
-        """`work` creates the coroutine on the event loop: an interrupted thread could leave it never awaited."""
+        """`work` is called on the event loop to create the coroutine. If the waiting thread created it and was then
+        interrupted, the coroutine would never be awaited.
+        """
         self._work = work
         self._waiter = ThreadWaiter()
         self._task: asyncio.Task[T] | None = None
@@ -269,7 +271,9 @@ class Runner:
         self._end_users()  # If the client had a thread, the tasks ended with this thread.
 
     def forget(self) -> None:
-        """Close a garbage-collected client without waiting for the lock, whose holder might wait for this thread."""
+        """Close a garbage-collected client. This must not block on the lock, whose holder might be waiting for the
+        current thread.
+        """
         self._closed = True
         if self._lock.acquire(blocking=False):
             try:
@@ -382,7 +386,9 @@ class Runner:
         return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
 
     def _submit_all(self) -> None:
-        """Submit the waiting operations, on the event loop. `_told` is cleared first, so that no later one is missed."""
+        """Submit the queued operations, on the event loop. `_told` is cleared first, so that an operation that arrives
+        meanwhile wakes the loop again.
+        """
         self._told = False
         engine, inbox = self._engine, self._inbox
         assert engine is not None, "operations came in without an engine"

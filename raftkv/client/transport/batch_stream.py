@@ -7,8 +7,8 @@ A message on an open stream takes client and server less than half the time of a
 its answer is ignored and the stream continues. When the stream ends, all waiting batches fail with the reason, and
 those that were not sent count as not applied.
 
-No batch is sent before the server has accepted the stream. That proves that it supports batches, so a later end is
-always a failure.
+No batch is sent before the server has accepted the stream. Acceptance proves that the server supports batches, so if
+the stream ends later, that is always a failure.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _TOO_LATE: Final = Failure(Code.DEADLINE_EXCEEDED, "Deadline Exceeded", Outcome.
 
 
 class BatchStream:
-    """An open call of the RPC `Batches`, which only this object uses. `address` names the server in errors."""
+    """Sends batches on one open `Batches` call, which it owns. `address` names the server in errors."""
 
     def __init__(self, call: GrpcCall, address: str) -> None:
         self._call = call

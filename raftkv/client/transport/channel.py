@@ -33,9 +33,11 @@ from raftkv.net.http2.hpack import Fields
 
 LIMITS: Final = Limits()
 MESSAGE_BYTES_MAX: Final = 2**32
-"""Maximum size of a response. It is huge, because an unread response leaves the outcome of its write unknown."""
+"""Maximum size of a response. It is huge, because rejecting a response would leave the outcome of a write unknown."""
 ASK_AFTER_S: Final = 6.0
-"""Silence, while calls wait, after which an HTTP/2 ping is sent. etcd closes a connection with too many pings."""
+"""If calls are waiting and the server is silent for this long, send an HTTP/2 ping. Pings must be rare, because etcd
+closes a connection with too many.
+"""
 SIGN_S: Final = 2.0
 NEXT_ADDRESS_S: Final = 0.25
 """Time after which the next address of a host name is tried in parallel."""
@@ -182,7 +184,7 @@ class Channel(asyncio.Protocol):
     """
 
     def __init__(self, authority: str, *, is_secure: bool) -> None:
-        """Use `connect`."""
+        """Create a channel with `connect`, not directly."""
         self._loop = asyncio.get_running_loop()
         self._authority, self._is_secure = authority, is_secure
         self._headers: dict[tuple[str, Sequence[tuple[str, str]]], bytes] = {}

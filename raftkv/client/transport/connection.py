@@ -1,7 +1,7 @@
 """A connection to one server. It connects only once; `pool.py` chooses the endpoint, and `engine.py` repeats
 operations.
 
-Nothing is sent without a connection, so a write to an unreachable endpoint was certainly not sent.
+Requests are sent only after connecting, so a write to an unreachable endpoint was certainly not applied.
 
 Servers, and especially proxies, limit the streams on one HTTP/2 connection. When all are in use, a `Connection` opens
 another channel to the same server, so that a new call never waits for the end of another.
@@ -28,8 +28,8 @@ from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.pb import paths, store_pb2
 
 _SHARED_BYTES_MAX: Final = 4 << 20
-"""A larger batch gets a stream of its own, because a server that rejects its size ends the whole stream. Every server
-accepts twice this size.
+"""A larger batch gets a stream of its own, because a server ends the whole stream if it rejects a batch as too large.
+Every server accepts twice this size.
 """
 _GONE: Final = End(Code.UNAVAILABLE, "the connection broke", was_refused=True)
 _FULL: Final = End(Code.UNAVAILABLE, "the server takes no more calls at once", was_refused=True)
@@ -85,7 +85,7 @@ class Connection:
 
     @property
     def answered_at(self) -> float:
-        """`time.monotonic()` at which data last arrived. Each part of a response counts, since a large one takes long."""
+        """`time.monotonic()` at which data last arrived. Partial responses count, since large ones take long."""
         return max((channel.answered_at for channel in self._channels), default=0.0)
 
     async def connect(self) -> bool:
@@ -98,8 +98,8 @@ class Connection:
         return True
 
     def send_batch(self, request: bytes, deadline: float, on_answer: Callable[[Answer], None]) -> bool:
-        """Send a batch at once on the shared stream. If it is large or the stream is not open, return False; the caller
-        then uses `call_batch`.
+        """Send a batch at once on the shared stream. Returns False if the batch is too large or the stream is not
+        usable; the caller then uses `call_batch`.
         """
         if self._shared is None or not self._is_shared_usable() or len(request) > _SHARED_BYTES_MAX:
             return False
@@ -178,7 +178,9 @@ class Connection:
                 self._login.token, self._token_since = self._token, time.monotonic()
 
     def wants_another_login(self, message: str, began: float) -> bool:
-        """Whether a call that `began` at this time failed for an expired token. The next call then logs in again."""
+        """Return whether a call failed because its token has expired. If so, discard the token, so that the next call
+        logs in again. A token that was obtained after the call `began` is kept.
+        """
         if self._login is None or not is_over(message):
             return False
         if began >= self._token_since:

@@ -54,8 +54,8 @@ _RETRY_MAX_S: Final = 0.25
 _TIMER_GRAIN_S: Final = 0.001
 _DRAIN_STEP_S: Final = 0.002
 READING_S: Final = 0.1
-"""After this process was paused for longer than this, it reads for as long before it judges a server silent: responses
-might have arrived during the pause.
+"""A timer that is late by more than this shows that the process was paused. The client then waits this long before it
+considers a server silent, because responses might have arrived during the pause.
 """
 _FIRST_S: Final = 1.0
 """Maximum time for which other operations wait for the response to `ask_first`."""
@@ -117,7 +117,7 @@ class Engine:
         return operation.convert(await waiter)
 
     def ask_first(self, operation: Operation[Any], timeout: float) -> asyncio.Future[Any]:
-        """Send an operation, and hold later ones back until it has a response. Returns that as a future."""
+        """Send an operation, and delay later operations until it is answered. Returns a future for its response."""
         operation.deadline = time.monotonic() + timeout
         waiter = operation.waiter = self._loop.create_future()
         self._first.add(waiter)
@@ -183,10 +183,12 @@ class Engine:
             await asyncio.sleep(_DRAIN_STEP_S)
 
     async def close(self, last: Sequence[Operation[Any]] = ()) -> None:
-        """Stop. Unsent operations are not applied, and unanswered writes are unknown. Can be called several times.
+        """Stop the engine. Can be called several times.
+
+        Unsent operations fail with the outcome NOT_APPLIED, and unanswered writes with UNKNOWN.
 
         Args:
-            last: operations to send after all other calls have ended, for example to revoke leases. They get `LAST_S`.
+            last: operations to send within `LAST_S` after all other calls have ended, for example to revoke leases.
         """
         if self._closed:
             return
@@ -303,7 +305,7 @@ class Engine:
             self.spawn(self._carry_out(call, request))
 
     async def _carry_out(self, call: InFlightCall, request: bytes) -> None:
-        """Make a call that is more than a message on an open stream."""
+        """Make a call that needs its own task: a unary RPC, or a batch that could not go on the open stream at once."""
         timeout = max(call.latest - call.started, _TIMER_GRAIN_S)
         answer: Any
         try:
@@ -338,7 +340,9 @@ class Engine:
             self._landed(call)
 
     def _landed(self, call: InFlightCall) -> None:
-        """Make room for the next call. `_flush` runs after the woken callers, so their next operations go in one turn."""
+        """Free the slot of a finished call. `_flush` is scheduled after the callers that were just woken, so that it
+        sends their next operations together.
+        """
         self._in_flight.discard(call)
         connection = call.connection
         if call.batched:
@@ -409,7 +413,7 @@ class Engine:
         return failure_in_answer(answer.failure)
 
     def _call_failed(self, call: InFlightCall, failure: Failure) -> None:
-        """Handle a failed call if the server has not answered any operation of this call."""
+        """Handle a call that has failed as a whole, without an answer to any of its operations."""
         connection = call.connection
         pending = [operation for operation in call.operations if not operation.waiter.done()]
         if call.batched and failure.code is Code.UNIMPLEMENTED:
@@ -426,7 +430,9 @@ class Engine:
         self._queue.put_back(again)
 
     def _is_to_go_again(self, call: InFlightCall, operation: Operation[Any], failure: Failure) -> bool:
-        """Whether to send an operation again. If not, it fails, unless it was already sent again in another call."""
+        """Return whether to send a failed operation again, and prepare it for that. Otherwise pass the error to its
+        caller, unless the operation has already moved to another call.
+        """
         if call.has_moved(operation):
             return False
         operation.trouble = f"{call.connection.address}: {failure.message}"
@@ -441,8 +447,8 @@ class Engine:
                 operation.session = None
                 return True
         if failure.message == SESSION_FULL and not operation.in_doubt:
-            # The next batch tells the servers which results they can delete. With a new number, this operation does not
-            # prevent them from deleting the results of later operations.
+            # Give the operation a new sequence number. Its old number would hold back `settled_below`, which tells the
+            # servers in the next batch which stored results they can delete.
             operation.session = None
             return True
         if failure.outcome is Outcome.UNKNOWN and not operation.kind.reads:

@@ -140,7 +140,7 @@ class GrpcioChannel:
 
     @contextmanager
     def receiving(self) -> Iterator[None]:
-        """Surround the wait for a response. Converts every failure to `CallEnded`."""
+        """A context manager for the wait for a response. It converts every failure to `CallEnded`."""
         try:
             yield
         except (Exception, asyncio.CancelledError) as error:
@@ -264,7 +264,7 @@ class _AsyncioStream:
 
 
 class _BlockingStream:
-    """The same on a blocking channel."""
+    """Like `_AsyncioStream`, but on a blocking channel."""
 
     def __init__(self, channel: grpc.Channel, path: str, metadata: Metadata) -> None:
         self.outbox: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
@@ -304,8 +304,8 @@ class _BlockingStream:
 
 
 class _Worker:
-    """A thread that runs blocking functions in order, and starts with the first. Python waits at its exit for the
-    threads of a `ThreadPoolExecutor`, and so would wait for an open stream forever.
+    """A daemon thread that runs blocking functions in order, and starts on first use. A `ThreadPoolExecutor` would not
+    work: Python waits for its threads at exit, and so would wait forever for an open stream.
     """
 
     def __init__(self) -> None:
@@ -347,6 +347,6 @@ def _end_of(error: Any) -> End:
         return End(Code.UNAVAILABLE, f"the grpcio channel {what}")
     code, message = Code(error.code().value[0]), error.details() or ""
     trailers = dict(iter(error.trailing_metadata() or ()))
-    # An error with trailers comes from a server, which might only quote the text.
+    # An error with trailers comes from a server, so the call was sent even if the text says otherwise.
     was_refused = code is Code.UNAVAILABLE and message.startswith(_NEVER_SENT) and not trailers
     return End(code, message, trailers.get(OUTCOME_KEY.decode(), ""), was_refused)

@@ -22,7 +22,9 @@ class GrpcCall(Protocol):
     def listen(
         self, on_message: Callable[[bytes], None], on_end: Callable[[End], None], on_room: Callable[[], None]
     ) -> None:
-        """Report each message, the end of the call, and when there is room again. Call this before the next `await`."""
+        """Set callbacks for each message, for the end of the call, and for when `has_room` becomes true again. Call
+        this before the next `await`.
+        """
 
     async def read(self) -> bytes | None:
         """Return the next message; None after the last. Flow control makes the server wait for a slow reader.

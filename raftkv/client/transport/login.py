@@ -1,4 +1,6 @@
-"""The login of a client. The connection replaces its token when it expires, which etcd's also do at a restart."""
+"""The credentials and the login token of a client. A connection gets a new token when the old one expires. etcd's
+tokens also expire when the server restarts.
+"""
 
 from __future__ import annotations
 

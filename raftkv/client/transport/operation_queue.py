@@ -84,7 +84,9 @@ class OperationQueue:
         return operation
 
     def take(self, *, operations_max: int, bytes_max: int, repeatable_only: bool = False) -> list[Operation[Any]]:
-        """Take the next batch, up to an operation that goes alone or, with `repeatable_only`, is not repeatable."""
+        """Remove and return the operations of the next batch. It ends before an operation that must be sent alone. With
+        `repeatable_only`, it also ends before one that is not repeatable.
+        """
         operations = self._operations
         taken: list[Operation[Any]] = []
         size = 0
@@ -152,7 +154,9 @@ class InFlightCall:
         self.moved = False  # Whether repeatable operations of this call were queued again for another endpoint.
 
     def stalls_at(self, stall_s: float) -> float:
-        """When the server counts as unresponsive. The wait doubles at each move, since every server might be slow."""
+        """Return the time at which a silent server counts as unresponsive. The wait doubles each time the operations
+        move to another server, because all servers might be slow.
+        """
         moves = min(operation.moves for operation in self.operations)
         return max(self.started, self.connection.answered_at) + stall_s * (1 << moves)
 

@@ -56,7 +56,8 @@ _LASTING = (
 )
 """If an error text begins with one of these strings, another attempt would fail with the same error."""
 _OURS = "raftkv: "
-"""Beginning of errors about sessions. They reject only the last attempt; an earlier one might have been applied."""
+"""Prefix of errors about sessions. Such an error rejects only the last attempt; an earlier one might have been applied.
+"""
 
 _NOTES = {
     REQUEST_TOO_LARGE: "a request has up to 1.5 MiB, unless servers are started with another --max-request-bytes",
@@ -89,7 +90,7 @@ class Failure:
 
     @property
     def is_silence(self) -> bool:
-        """Whether the server might never have processed the call, which then says nothing about its methods."""
+        """Whether the server might never have processed the call. If so, it might still support the RPC."""
         return self.code in _SILENCE
 
     def may_resend(self, operation: Operation[Any]) -> bool:

@@ -56,7 +56,7 @@ class Pool:
         return Pool(self._access, connect_timeout_s=self._connect_timeout_s)
 
     def drop(self, connection: Connection) -> None:
-        """Retire a failed connection, and continue at the next endpoint. That happens once, however many calls fail."""
+        """Retire a failed connection, and advance to the next endpoint. Further calls for it do not advance again."""
         if connection is self.current:
             log.warning("lost %s", connection.address)
             self.current = None
@@ -104,7 +104,9 @@ class Pool:
     async def _first(
         self, attempts: dict[asyncio.Task[bool], Connection], limit_s: float, *, all_of: bool
     ) -> Connection | None:
-        """Return the first connection made; None after `limit_s`, or when one endpoint (`all_of`: each) has refused."""
+        """Return the first connection that succeeds. Returns None after `limit_s`, or as soon as an endpoint refuses.
+        With `all_of`, all endpoints must refuse.
+        """
         loop = asyncio.get_running_loop()
         end = loop.time() + limit_s
         while attempts:

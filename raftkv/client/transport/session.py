@@ -23,7 +23,9 @@ _IDLE_SHARE: Final = 0.5
 
 
 class Session:
-    """Numbers the writes of one client. The cluster assigns `session_id`, and deletes the session after `ttl_s` idle."""
+    """Numbers the writes of one client. The cluster assigns `session_id`, and deletes the session when it has been idle
+    for `ttl_s`.
+    """
 
     def __init__(self, session_id: int, ttl_s: float) -> None:
         self.tag = session_field(session_id)
@@ -36,7 +38,9 @@ class Session:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether the cluster certainly still has this session, or writes in flight need it to learn their outcome."""
+        """Whether to keep using this session: either it certainly has not expired, or writes in flight need it to learn
+        their outcome.
+        """
         if self.settled_below < self._next:
             return True
         return time.monotonic() - self._used_at < self._ttl_s * _IDLE_SHARE

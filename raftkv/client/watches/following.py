@@ -43,7 +43,9 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
         self._followed = FollowedState(revision)
         self._reading = StateReading(where, timeout)
         self._watch: AsyncWatch | Watch | None = None
-        """Blocks if the client does. `Follow` then runs these coroutines in the calling thread."""
+        """A blocking `Watch` if the client is blocking. `Follow` then runs this class's coroutines in the calling
+        thread.
+        """
 
     @property
     def state(self) -> dict[bytes, KeyValue]:

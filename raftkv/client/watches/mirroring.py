@@ -2,7 +2,7 @@
 
     reading of all keys ─► changes ─► values ─► callbacks, `wait`
 
-Any thread can read them. All values belong to one revision, so they include all changes of a transaction or none.
+Any thread can read a mirror. All values belong to one revision, so they include all changes of a transaction or none.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ RETRY_S: Final = 1.0
 
 
 class MirrorTask:
-    """Keeps the values of a mirror up to date, after a fork in both processes.
+    """Keeps the values of a mirror up to date. After a fork, it runs in both processes.
 
     Attributes:
         values: decoded values by name, which is the key without the prefix. Every update is a single step.
@@ -138,7 +138,7 @@ class MirrorTask:
         return None
 
     def leave_to_parent(self) -> bool:
-        """Return True. This result means that the mirror is updated in both processes after a fork."""
+        """Return True, because the mirror is updated in both processes after a fork."""
         return True
 
     def stop_soon(self) -> None:
@@ -237,7 +237,7 @@ class MirrorTask:
 
 
 class _MirrorValues(Mapping[str, Any]):
-    """The dictionary that callers use. Its task ends when it is garbage-collected."""
+    """The dictionary that callers use. When it is garbage-collected, its task ends."""
 
     def __init__(self, task: MirrorTask) -> None:
         self._task = task

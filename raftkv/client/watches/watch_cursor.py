@@ -1,8 +1,8 @@
 """The position of a watch in the history: what to request from a server, and how to interpret its responses. Pure.
 
-After a failure, a watch continues from the last revision that it has received, *including that revision*, and ignores
-the repeated events. From the *next* revision, it could miss deletions: a compaction removes those at the compact
-revision, and a watch that begins there gets no error. One that begins a revision earlier does.
+After a failure, a watch continues from the last revision N that it has received, *including N*, and ignores the
+repeated events. Continuing from N + 1 could miss deletions: a compaction at N + 1 removes the deletions of that
+revision, but a watch that begins there gets no error. A watch that begins at N gets `Compacted`.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ class WatchCursor:
         return repr(key) if not end else f"{key!r} to {'the end' if end == WHOLE_END else repr(end)}"
 
     def begin(self, revision: int) -> None:
-        """Begin after `revision`, the store's when the watch was created, unless the caller has chosen a start."""
+        """Begin the watch after `revision`, unless its beginning is already known."""
         if not self.knows_beginning:
             self.revision = revision
 

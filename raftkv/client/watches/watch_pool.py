@@ -1,8 +1,8 @@
-"""The connection for all watches of a client. It is their own, so that they can change endpoints without disturbing
-calls.
+"""The connection for all watches of a client. It is separate from the connection for other calls, so that watches can
+change endpoints without disturbing those calls.
 
-HTTP/2 pings need at least eight seconds to detect a silent server. A server that sends nothing to its watches for a
-second is therefore asked for its status, and left if it does not answer.
+HTTP/2 pings need at least eight seconds to detect a silent server. If a server sends nothing to its watches for a
+second, the client therefore requests its status, and moves the watches if there is no answer.
 """
 
 from __future__ import annotations
@@ -65,7 +65,8 @@ class WatchPool:
             return await self._connected()
 
     async def stream(self, *, is_shared: bool = True) -> WatchStream:
-        """Return a stream for a new watch, which must be added before the next `await`. Unless `is_shared`, it is new.
+        """Return a stream for a new watch: the shared stream if `is_shared`, and otherwise a new one. The caller must
+        add the watch before the next `await`.
 
         Raises:
             RequestError: all servers reject watches of this client.
@@ -148,7 +149,7 @@ class WatchPool:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
 
     async def _ask(self, connection: Connection) -> None:
-        """Check that a server responds, by asking for its status. Even an error counts."""
+        """Check that a server responds, by asking for its status. An error also counts as a response."""
         connection.unary_calls_in_flight += 1
         try:
             await connection.call_unary(STATUS, b"", LIFE_S)

@@ -39,8 +39,8 @@ class Watcher(Protocol):
         """A response has arrived."""
 
     def parted(self, end: End | None) -> None:
-        """The stream no longer serves this watch. `end` says why it has ended, and is None if only the watch has left,
-        because it is paused or needs a stream of its own.
+        """The stream no longer serves this watch. If the whole stream has ended, `end` says why. `end` is None if the
+        stream continues, and this watch was paused or needs a stream of its own.
         """
 
 
@@ -58,7 +58,9 @@ class Place:
         self.is_pausing = False
 
     def pause(self) -> None:
-        """Cancel the watch at the server. It receives what was already sent, and must be added again to continue."""
+        """Cancel the watch at the server. Responses that were already sent still arrive. To continue, add the watch to
+        a stream again.
+        """
         if not self.is_pausing and self.watch_id is not None:
             self.is_pausing = True
             self._stream.cancel(self.watch_id)
@@ -147,7 +149,9 @@ class WatchStream:
         self._finish(End(Code.UNAVAILABLE, why))
 
     def _ask_for_progress(self) -> None:
-        """Send one progress request for all waiting watches. With only one in flight, no response is too old."""
+        """Send one progress request for all waiting watches. A watch only gets the response to a request that was sent
+        after it asked, so the revision is never too old.
+        """
         self._stop_progress_timer()
         self._asking, self._asking_next = self._asking | self._asking_next, set()
         if self._asking:

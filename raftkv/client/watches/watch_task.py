@@ -20,7 +20,9 @@ from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
 
 BUFFER_BYTES_MAX: Final = 10_000_000
-"""At this size, a watch pauses until half of its buffer is free. Responses already sent can exceed it."""
+"""When its buffer reaches this size, a watch pauses until half of it is free. Responses that are already in flight can
+exceed the limit.
+"""
 EVENT_BYTES: Final = 1_000
 """Estimated memory of an event, in addition to its key and values."""
 _RETRY_FIRST_S: Final = 0.02
@@ -95,7 +97,9 @@ class WatchTask:
         self._place: Place | None = None
         """The watch on the current server's stream."""
         self._left: asyncio.Future[End | RequestError | None]
-        """Completed when the current stream no longer serves the watch: with the reason, or as in `parted`."""
+        """Completed when the current stream no longer serves the watch. The result is the error that has ended the
+        watch, or the argument of `parted`.
+        """
 
     @property
     def why(self) -> str:
@@ -173,7 +177,9 @@ class WatchTask:
                 pause_s = min(2 * pause_s, _RETRY_MAX_S)
 
     async def _find_beginning(self) -> None:
-        """Begin after the store's revision at the watch's creation; if unknown, when a server accepts the watch."""
+        """Begin the watch after the revision of the read `made_at`. If that read failed, the watch begins when a server
+        accepts it.
+        """
         if self._made_at is not None:
             with contextlib.suppress(RequestError):
                 self.cursor.begin((await self._made_at).header.revision)

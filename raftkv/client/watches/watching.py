@@ -198,7 +198,9 @@ class Watch(Feed[WatchBatch]):
                 runner.run_anew(self._see_beginning)
 
     async def _see_beginning(self, engine: Engine) -> None:
-        """Fix the beginning now, within `BEGINNING_S`, because the `with` block might begin much later."""
+        """Read the revision after which the watch begins, within `BEGINNING_S`. This is done now, because the `with`
+        block might begin much later.
+        """
         self._cursor.begin(await engine.perform(calls.revision(self._cursor.key), min(self._timeout, BEGINNING_S)))
 
     @property
