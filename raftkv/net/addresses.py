@@ -40,7 +40,7 @@ def without_ipv4_brackets(text: str) -> str:
 
 
 def check_no_login(text: str, *, flag: str) -> None:
-    """Raise ConfigError for a URL with a user name or a password, before any error or log line can quote it."""
+    """Raise ConfigError if a URL has a user name or a password, before an error or log line can quote the URL."""
     if "@" in text:
         raise ConfigError(f"{flag}: a user name or password is not allowed in an address; expected http://host:port")
 

@@ -60,7 +60,7 @@ class Call(Stream):
         self._untaken_bytes = 0
 
     def send(self, message: bytes) -> None:
-        """Queue a message. The next call of `read` sends the queued message."""
+        """Queue a message, which the next call of `read` sends."""
         self.carrier.send(self, framed(message))
 
     def finish(self) -> None:
@@ -186,13 +186,13 @@ class Channel:
 
     @property
     def is_open(self) -> bool:
-        """Whether a new call can begin. First processes all received data, which might close the connection."""
+        """Whether a new call can begin. This first processes all received data, which might close the connection."""
         while self._is_open and self.exchange(0.0):
             pass
         return self._is_open and self._carrier.may_ask
 
     def begin(self, path: str, *, metadata: Metadata = (), timeout_s: float | None = None) -> Call:
-        """Begin a call. Callers must check `is_open` before they call this method."""
+        """Begin a call. Check `is_open` first."""
         fields = (("user-agent", "raftkv"), *metadata)
         headers = request_headers(self._target.authority, path, is_secure=self._target.is_secure, metadata=fields)
         headers += timeout_header(timeout_s)
@@ -365,7 +365,7 @@ def _connect_to(family: int, address: Any, deadline: float) -> socket.socket:
 
 
 def _resolved(target: Target, deadline: float) -> list[tuple[int, Any]]:
-    """Return a host's addresses with their families. The lookup runs in a thread, because it has no timeout."""
+    """Return a host's addresses with their families. `getaddrinfo` has no timeout, so it runs in a thread."""
     found: list[tuple[int, Any]] = []
     errors: list[Exception] = []
 

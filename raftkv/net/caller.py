@@ -205,7 +205,8 @@ class Caller:
             call.cancel()
 
     def connect(self, endpoint: str, timeout_s: float) -> Channel:
-        """Return an open connection. Connecting takes at most `timeout_s`, and the endpoint's share of the dial timeout.
+        """Return an open connection. Connecting is limited by both `timeout_s` and the endpoint's share of the dial
+        timeout.
 
         Raises:
             NoConnection: the message gives the reason.
@@ -270,7 +271,9 @@ def ask_all(asked: Iterable[Asked], ask: Callable[[Asked], Answer]) -> list[Answ
 
 
 def summary(endpoints: Sequence[str], refusals: Sequence[RequestError]) -> RequestError:
-    """Return the first error that a server sent, or else one that names every endpoint with its reason."""
+    """Return the first error other than `NoConnection`. If all connections failed, return an error that names each
+    endpoint with its reason.
+    """
     for error in refusals:
         if not isinstance(error, NoConnection):
             return error

@@ -25,7 +25,7 @@ CLOCKS_DIFFER = timedelta(minutes=5)
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """A certificate and its private key. Only the certificate and key of a CA can sign other certificates."""
+    """A certificate and its private key. Only the pair of a CA can sign other certificates."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey

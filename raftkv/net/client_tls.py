@@ -175,7 +175,9 @@ def _is_pair(cert: bytes, key: bytes) -> bool:
 
 @contextmanager
 def _as_files(*contents: bytes) -> Iterator[list[str]]:
-    """Yield paths for PEM texts, because `ssl` loads a certificate only from files. On Linux, they stay in memory."""
+    """Yield paths of temporary files with these PEM texts, because `ssl` loads a certificate only from files. On Linux,
+    the files exist only in memory.
+    """
     with ExitStack() as files:
         paths = []
         for one in contents:

@@ -36,8 +36,7 @@ def reason_of(error: Exception, *, tls: bool = False) -> str:
             return f"{HUNG_UP}: it does not use TLS, or {_WANTS_CERTIFICATE}, or is stopping"
         return f"{HUNG_UP} at once: it wants TLS (https://), or is stopping"
     if isinstance(error, OSError):
-        # For each address that was tried, the text of asyncio's exception contains the address and an error number. If
-        # connections to several addresses have failed, the user's error message explains only the first error number.
+        # asyncio's exception text has an error number for each address that was tried. Report only the first.
         found = _ERRNO.search(str(error))
         number = int(found[1]) if found is not None else error.errno or 0
         return (os.strerror(number) if number > 0 else error.strerror or str(error)).lower()

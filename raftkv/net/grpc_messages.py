@@ -211,7 +211,9 @@ def _percent(found: re.Match[bytes]) -> bytes:
 
 
 def is_grpc(content_type: bytes) -> bool:
-    """Return whether a body of this type consists of gRPC messages. That of gRPC-Web also contains trailers."""
+    """Return whether a body with this content type consists only of gRPC messages. A gRPC-Web body does not, because it
+    also contains the trailers.
+    """
     return _GRPC_TYPE.match(content_type) is not None
 
 

@@ -1,6 +1,6 @@
-"""The two ends of a gRPC call for every caller: the headers of the request, and the status with which the call ended.
+"""The client's side of a gRPC call: the headers of the request, and the status with which the call ended.
 
-`End.outcome` is the one rule that decides whether a failed write might have been applied.
+`End.outcome` is the only place that decides whether a failed write might have been applied.
 
 Source: grpc's PROTOCOL-HTTP2.md and http-grpc-status-mapping.md.
 """

@@ -41,7 +41,7 @@ class TieBreakerAddress:
 
 
 def parse_tie_breaker(text: str, *, flag: str = "--tie-breaker") -> TieBreakerAddress:
-    """Raises ConfigError if the address is malformed, without quoting one that might contain a password."""
+    """Parse the address. Raises ConfigError if it is malformed. The error never quotes an address with a login."""
     if "@" in text:
         raise ConfigError(
             f"{flag}: a user name or password is not allowed in the address; use --tie-breaker-login-file"

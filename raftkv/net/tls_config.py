@@ -31,7 +31,7 @@ OPENSSL_SUITES = {
     "TLS_RSA_WITH_AES_128_CBC_SHA": "AES128-SHA",
     "TLS_RSA_WITH_AES_256_CBC_SHA": "AES256-SHA",
 }
-"""OpenSSL's name for Go's name of each TLS 1.2 cipher suite, except RC4 and 3DES, which OpenSSL has dropped."""
+"""Maps Go's name of each TLS 1.2 cipher suite to OpenSSL's name. RC4 and 3DES are missing: OpenSSL has dropped them."""
 
 ALIASES = {
     "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305": "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
@@ -45,7 +45,7 @@ PEER_FLAGS = {
     "client_cert_allowed_hostname": "--peer-cert-allowed-hostname",
     "allowed_cn": "--peer-cert-allowed-cn",
 }
-"""etcd's irregular flags for the TLS of peers. All others consist of `--peer-` and the name of the client flag."""
+"""etcd's TLS flags for peers that have irregular names. All others are the client flag with the prefix `--peer-`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -1,5 +1,4 @@
-"""Requests for locks and elections. Each lock and each election is implemented as a queue of keys. Client and server
-use the functions of this module.
+"""Requests for locks and elections, used by both the client and the server. Each lock or election is a queue of keys.
 
     NAME/694d81417acd4754   lease 694d81417acd4754   create revision 17   owner
     NAME/694d81417acd4757   lease 694d81417acd4757                   21   waits until 17 is deleted
@@ -11,9 +10,9 @@ of the election, is the member whose key has the lowest create revision. Each wa
 member before it. The deletion of a key therefore wakes only one waiting member, not all. The create revision of the
 owner's key is the *fencing token*: it increases from owner to owner.
 
-A member becomes the owner only when `owner` returns its key. That no key is before it proves nothing, because its own
-key might be deleted as well. A key that was detached from its lease has lost its place. It is deleted and created
-again, because with its old create revision it would be before the present owner.
+A member becomes the owner only when `owner` returns its key. Finding no earlier key is not enough, because the member's
+own key might have been deleted, too. A key that was detached from its lease loses its place in the queue. It must be
+deleted and created again, because its old create revision could put it ahead of the current owner.
 
 Locks share the key space with data. Other keys below the name of a lock are not members of its queue, whatever their
 names are.
@@ -31,7 +30,9 @@ from typing import Any, Final, Protocol
 from raftkv.pb import rpc_pb2
 
 PAGE_KEYS: Final = 10_000
-"""Maximum number of keys per request. A search needs more than one key if other keys are below the queue's name."""
+"""Maximum number of keys per request when a search lists the whole queue, which it must do if it finds a key that is
+not a member.
+"""
 
 
 class FoundKey(Protocol):
@@ -46,7 +47,9 @@ class FoundKey(Protocol):
 
 
 Search = Generator[rpc_pb2.RangeRequest, tuple[int, Sequence[Any]], Any]
-"""Yields ranges to read, receives the revision and the keys of each response, and returns the result or None."""
+"""A generator that yields range requests, is sent the revision and the keys of each response, and returns its result or
+None.
+"""
 
 
 def prefix_of(name: bytes) -> bytes:
@@ -138,7 +141,7 @@ def attached_to(key: bytes, lease: int) -> rpc_pb2.Compare:
 
 
 def _one_of(prefix: bytes, order: rpc_pb2.RangeRequest.SortOrder) -> rpc_pb2.RangeRequest:
-    """Read the key below the queue's name that has the lowest or, depending on `order`, the highest create revision."""
+    """Return a request for the key under `prefix` with the lowest or highest create revision, by `order`."""
     request = rpc_pb2.RangeRequest(key=prefix, range_end=end_of(prefix), limit=1)
     request.sort_target, request.sort_order = rpc_pb2.RangeRequest.CREATE, order
     return request

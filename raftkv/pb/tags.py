@@ -28,11 +28,11 @@ def nested_head(outer: bytes, inner: bytes, size: int) -> bytes:
 
 
 HEADER: Final = tag_of(rpc_pb2.RangeResponse, "header")
-"""The same in every response."""
+"""This tag is the same in every response type."""
 HEADER_REVISION: Final = tag_of(rpc_pb2.ResponseHeader, "revision")
 
 REQUEST_KEY: Final = tag_of(rpc_pb2.PutRequest, "key")
-"""The same in a RangeRequest."""
+"""The key of a RangeRequest has the same tag."""
 PUT_VALUE: Final = tag_of(rpc_pb2.PutRequest, "value")
 RANGE_SERIALIZABLE: Final = tag_of(rpc_pb2.RangeRequest, "serializable")
 RANGE_KVS: Final = tag_of(rpc_pb2.RangeResponse, "kvs")

@@ -13,10 +13,12 @@ _WITH_MORE: Final = [bytes((0x80 | low_bits,)) for low_bits in range(0x80)]
 
 
 def rare_varint(number: int) -> bytes:
-    """Encode a number of 0 or more that is rarely the same as before, such as a revision. Its high bits are cached."""
+    """Encode a non-negative number that rarely repeats, such as a revision. Only the encoding of its high bits is
+    cached.
+    """
     assert number >= 0, f"varint of {number}"
     return bytes((number,)) if number < 0x80 else _WITH_MORE[number & 0x7F] + varint(number >> 7)
 
 
 varint: Final[Callable[[int], bytes]] = lru_cache(maxsize=4096)(rare_varint)
-"""Encode a number of 0 or more that is often the same as before, such as a length. The results are cached."""
+"""Encode a non-negative number that often repeats, such as a length. The results are cached."""

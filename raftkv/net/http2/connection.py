@@ -48,11 +48,15 @@ LAST_STREAM_NUMBER: Final = 2**31 - 1
 GOODBYE: Final = b"goodbye!"
 """Payload of the PING frame after a GOAWAY frame. The reply shows that the peer has read the GOAWAY."""
 ALL_READ: Final = b"allread?"
-"""Payload of the PING frame that follows the last response. The socket must stay open until the reply: a closed socket
-answers data with a TCP reset, after which the peer's next write fails, and it drops the responses that it has not read.
+"""Payload of the PING frame that follows the last response.
+
+The socket must stay open until the peer replies. A closed socket answers incoming data with a TCP reset. The peer's
+next write then fails, and the peer drops the responses that it has not read yet.
 """
 REPLIES_UNREAD_MAX: Final = 1_000
-"""The connection is closed if the peer leaves more replies unread: to PING, SETTINGS and refused requests."""
+"""Maximum number of replies to PING, SETTINGS and refused requests that the peer may leave unread. Beyond it, the
+connection is closed.
+"""
 CONTINUATIONS_MAX: Final = 128
 """Maximum number of CONTINUATION frames in a header block. They can be empty, so a size limit is not enough."""
 SKIPS_KEPT: Final = 16
@@ -81,9 +85,9 @@ class Connection:
             this value, the windows of open streams change, too.
         peer_streams_max: maximum number of streams that the peer allows this side to have open.
         has_settings: whether the peer's first SETTINGS frame has arrived.
-        signs_of_life: how many times data has arrived, from which callers see that the peer responds.
+        signs_of_life: number of times that data has arrived. An increase shows that the peer is alive.
         unsent_bytes: total size of body data that waits in all streams.
-        is_going_away: whether a client can begin no more requests on this connection.
+        is_going_away: whether the client must not begin further requests on this connection.
     """
 
     # Without slots, CPython finds the attributes and methods of an object with more than 30 attributes more slowly.
@@ -145,7 +149,7 @@ class Connection:
         """The highest identifier of a stream that was ever opened on this connection."""
         self._last_fields: Fields | None = None
         self._last_head: RequestHead
-        """The headers of the last request. If the next one has the same, as most do, they are not checked again."""
+        """The headers of the last request. Most requests repeat them, and then need no new check."""
         self._skipped: deque[range] = deque(maxlen=SKIPS_KEPT)
         """Stream identifiers that the peer has skipped, and therefore must not use later."""
         self._last_left = 0
@@ -162,7 +166,9 @@ class Connection:
         self._owes_table_size = False
         """Whether the next header block must confirm that the peer has reduced HPACK's dynamic table."""
         self._has_more_room = False
-        """Whether a received frame might allow waiting data to be sent, once all frames are processed."""
+        """Whether a received frame might have made room for waiting data. The data is sent after all frames are
+        processed.
+        """
         self._has_wider_windows = False
         self._waiting: dict[Stream, None] = {}
         """Streams with unsent data, in the order in which they will send more of it."""
@@ -296,7 +302,7 @@ class Connection:
         stream.received(payload, is_last)
 
     def _widen_window(self) -> None:
-        """Allow the peer to send as much data as at the beginning of the connection."""
+        """Restore the connection's receive window to its full size, so that the peer may send more data."""
         if self._receive_window < 0:
             raise FlowControlError("more data than the connection's window")
         window = self._limits.window_bytes
@@ -438,7 +444,9 @@ class Connection:
             stream.was_reset(frames.number.unpack(payload)[0])
 
     def _goes_away(self, payload: bytes) -> None:
-        """Process a GOAWAY frame: the client begins no more requests, and those after the named one were ignored."""
+        """Process a GOAWAY frame. A client begins no more requests, and treats those after the frame's last stream
+        identifier as refused. A server ignores the frame.
+        """
         if len(payload) < frames.two_numbers.size:
             raise FrameSizeError("GOAWAY without 8 bytes")
         if self._accept is not None:
@@ -482,7 +490,7 @@ class Connection:
                     raise ProtocolError(f"invalid SETTINGS_MAX_FRAME_SIZE: {value} (allowed: 16384 to 16777215)")
                 self._peer_frame_bytes = value
             case _:
-                # This setting (MAX_HEADER_LIST_SIZE) needs no action, because the peer itself rejects header lists that
+                # MAX_HEADER_LIST_SIZE needs no action, because the peer itself rejects header lists that
                 # are too large. Settings of extensions are ignored.
                 pass
 
@@ -534,7 +542,7 @@ class Connection:
             stream.was_broken(error)
 
     def _reply(self, frame: bytes) -> None:
-        """Reply to PING, SETTINGS or a refused request, unless the peer leaves too many replies unread."""
+        """Reply to PING, SETTINGS or a refused request. Raises TooMuch if the peer has left too many replies unread."""
         if self._is_paused:
             self._replies_unread += 1
             if self._replies_unread > REPLIES_UNREAD_MAX:
@@ -708,7 +716,9 @@ class Connection:
             stream.lost()
 
     def _over(self, stream: Stream) -> None:
-        """This side has finished sending. A server ignores the rest of the request; a client awaits the response."""
+        """Record that this side has finished sending. A server closes the stream, even if the request is incomplete. A
+        client keeps it open until the response has ended.
+        """
         stream.is_ended_by_us = True
         if not stream.is_ended_by_peer:
             if self._accept is None:

@@ -22,7 +22,7 @@ _OF_CONNECTIONS: Final = frozenset(
 _TE_TRAILERS: Final = (b"te", b"trailers")
 _NAME_CHARACTERS: Final = b":!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyz"
 _space_around_value: Final = re.compile(rb"\n[ \t]|[ \t]\n").search
-"""Finds a space at the start or end of a header value, in all values with line feeds around each."""
+"""Finds a space at the start or end of a header value. It searches all values at once, joined by line feeds."""
 _length: Final = re.compile(rb"[0-9]{1,18}").fullmatch
 _status: Final = re.compile(rb"[1-9][0-9][0-9]").fullmatch
 
@@ -85,7 +85,9 @@ def check_trailers(fields: Fields) -> None:
 
 
 def _checked(fields: Fields, allowed: frozenset[bytes]) -> dict[bytes, bytes]:
-    """Check all fields, and return the pseudo-headers. For speed, names and values are each checked joined."""
+    """Check all fields, and return the pseudo-headers. For speed, all names are checked as one string, as are all
+    values.
+    """
     names, values = zip(*fields, strict=True) if fields else ((), ())
     joined_names = b"".join(names)
     count = joined_names.count(b":")

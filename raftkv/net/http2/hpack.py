@@ -19,8 +19,8 @@ Fields = tuple[Field, ...]
 
 TABLE_BYTES_MAX = 4096
 NO_TABLE = b"\x20"
-"""Sets the size of the header table to 0. After the peer has lowered its limit, the next header block must begin with a
-new size, and `encode` needs no table.
+"""Instruction that sets the size of the dynamic table to 0. After the peer has lowered its limit, the next header block
+must begin with a new size. 0 always works, because `encode` does not use that table.
 """
 FIELD_OVERHEAD_BYTES = 32
 KNOWN_BLOCKS_MAX = 64

@@ -122,7 +122,7 @@ def read_revocation_lists(path: Path, *, flag: str) -> list[x509.CertificateRevo
 
 
 def _common_name(certificate: dict[str, Any]) -> str:
-    """Return the common name of the certificate's subject; of several, the last one, as Go does."""
+    """Return the common name of the certificate's subject. If there are several, return the last, as Go does."""
     names = [value for part in certificate["subject"] for kind, value in part if kind == "commonName"]
     return names[-1] if names else ""
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 
 AHEAD_BYTES_MAX = 64 * 1024
-"""The server stops reading from the socket while more data waits for the handler. One read can exceed this limit."""
+"""The server stops reading from the socket while more bytes than this wait for the handler. One read can exceed the
+limit.
+"""
 
 PIECE_BYTES = 1 << 20
 """Maximum size of one write. With TLS, asyncio accepts any size, and reports a full buffer only at the next write."""
@@ -64,8 +66,8 @@ class Flow:
             self._transport.write(data)
 
     async def send(self, *parts: bytes) -> None:
-        """Send data no faster than the client reads it, and let other tasks run between its pieces. Returns when the
-        client has received most of it.
+        """Send data no faster than the client reads it. Other tasks can run between two pieces. Returns when the client
+        has received most of the data.
         """
         left = sum(map(len, parts))
         if left <= PIECE_BYTES:

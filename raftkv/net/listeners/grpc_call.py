@@ -39,7 +39,7 @@ log = logging.getLogger("raftkv.server")
 DEADLINE_EXCEEDED: Final = "context deadline exceeded"
 NO_GRPC: Final = "this port serves plain HTTP, no gRPC"
 UNREAD_BYTES_MAX: Final = 4 << 20
-"""While a connection has more unread responses to unary calls than this, its next unary calls wait."""
+"""New unary calls wait while the connection's unread responses to unary calls exceed this size."""
 
 STALLED_S: Final = 30.0
 """A unary call is ended if its client reads nothing of a long response for this time. TCP does not detect such a
@@ -137,7 +137,7 @@ class GrpcCall(Served):
         """The part of the request that has arrived so far, if the method takes one request."""
         self._requests: RequestStream | None = None
         self._is_gathered = False
-        """Whether `Rpc.gathered` executes the only request of a stream of requests."""
+        """Whether the request stream had only one request, and `Rpc.gathered` has accepted it."""
         self._room: asyncio.Future[None] | None = None
         self._has_started = False
         self._unread_bytes = 0
@@ -367,7 +367,9 @@ class GrpcCall(Served):
         self._cancel()
 
     def _forget_task(self) -> None:
-        """Drop the cancelled task, because a reference cycle with it would keep the responses in memory."""
+        """Drop the reference to the cancelled task. The call and the task would form a reference cycle, which would
+        keep the responses in memory.
+        """
         self.task = None
 
     def _cancel(self) -> None:

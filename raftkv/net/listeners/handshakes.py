@@ -38,7 +38,9 @@ class ChangingContext(ssl.SSLContext):
 
 
 def checked_by(check: Callable[[ssl.SSLObject], object]) -> type[ssl.SSLObject]:
-    """Return a class that also runs `check` in the handshake of an outgoing connection. SSLError makes it fail."""
+    """Return an `SSLObject` class that calls `check` after the handshake of an outgoing connection. If `check` raises
+    SSLError, the handshake fails.
+    """
 
     class CheckedHandshake(ssl.SSLObject):
         def do_handshake(self) -> None:

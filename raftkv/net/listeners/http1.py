@@ -33,8 +33,8 @@ HEAD_S = 10.0
 KEEPALIVE_S = 300.0
 """Time without requests after which a connection is closed, in seconds."""
 LINGER_S = 2.0
-"""Time for which the server still reads a request after its response. If it closed at once, the client might see a
-connection error instead of the response.
+"""Time for which the server keeps reading an unfinished request after it has sent the response. If it closed the
+connection at once, the client might see a connection error instead of the response.
 """
 HALF_CLOSED_S = 2.0
 """Time limit for the response to a client that has closed its sending direction, in seconds. The server cannot detect
@@ -102,7 +102,9 @@ class Http1Protocol(asyncio.Protocol):
             self._next_request()
 
     def eof_received(self) -> bool:
-        """The client will send no more. It might have disconnected, or still wait for its response, as `nc -N` does."""
+        """Handle the end of the client's data. The client might have disconnected, or might still wait for its
+        response, as `nc -N` does.
+        """
         exchange = self._exchange
         if exchange is None or exchange.method not in ("GET", "HEAD") or not self._transport.can_write_eof():
             self._cancel()  # TLS connections cannot stay open in one direction only.

@@ -24,7 +24,7 @@ HEADERS_MAX = 128
 HEAD_BYTES_MAX = 64 * 1024
 """Maximum size of all headers of a request together, in bytes."""
 FEED_BYTES = 16 * 1024
-"""Maximum data passed to h11 at once. It parses all trailers in one step, which could block the event loop."""
+"""Maximum data passed to h11 at once. h11 parses all trailers in one step, so more could block the event loop."""
 PIECES_AT_ONCE = 64
 """Other tasks can run after this many chunks of a request body, each of which might be a single byte."""
 
@@ -226,6 +226,6 @@ def _request(http: h11.Connection, head: bytes) -> h11.Request:
         raise BadRequest("this is no proxy", HTTPStatus.NOT_IMPLEMENTED)
     names = [name for name, _ in request.headers]
     if b"transfer-encoding" in names and b"content-length" in names:
-        # A request with two different lengths would allow request smuggling.
+        # Two headers that both define the body's length would allow request smuggling.
         raise BadRequest("two lengths of one body")
     return request

@@ -1,6 +1,6 @@
 """Handles short HTTP/1.1 requests that have arrived completely, in a third of the time that `http1_exchange` needs.
 
-Most requests are short. For a short request, `http1_short` and `http1_exchange` produce the same result. All other
+Most requests are short, and both modules produce the same result for them. All other
 requests are handled by `http1_exchange`, such as those with other methods or versions, headers that change the framing,
 characters beyond ASCII, and long or incomplete bodies.
 
@@ -99,7 +99,7 @@ class ShortExchange:
 
 
 def short_exchange(head: bytes, flow: Flow, *, connection: str, identity: Identity | None) -> ShortExchange | None:
-    """Read a short request with its body. Returns None if it is too long or needs `http1_exchange` otherwise."""
+    """Read a short request with its body. Returns None if the request needs `http1_exchange`."""
     found = _HEAD.fullmatch(head)
     if found is None:
         return None

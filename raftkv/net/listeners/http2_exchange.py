@@ -18,8 +18,8 @@ log = logging.getLogger("raftkv.http")
 
 UNWANTED_BYTES_MAX = 4 << 20
 UNWANTED_S = 0.5
-"""Time for which the server still receives a body that the handler has not read, before it responds. If it interrupted
-the upload, curl would not show the response.
+"""Before it responds, the server waits up to this long for the rest of a body that the handler has not read. If it
+interrupted the upload, curl would not show the response.
 """
 
 

@@ -119,7 +119,6 @@ class Http2Protocol(asyncio.Protocol):
 
     @property
     def socket(self) -> Any:
-        """The connection's socket, from which callers can read information about the connection."""
         return self._transport.get_extra_info("socket")
 
     # End of the connection --------------------------------------------------------------------------------------------
@@ -151,7 +150,9 @@ class Http2Protocol(asyncio.Protocol):
             self.flush()
 
     def _write_last(self, data: bytes) -> None:
-        """Write the response to the only open request. It does not wait, because no other response can join it."""
+        """Write the response to the only open request at once, because no other response can be sent with it. If
+        earlier data is being collected, the response is queued behind that data.
+        """
         if self.is_collecting:
             self._write(data)
         else:
@@ -217,7 +218,7 @@ class Http2Protocol(asyncio.Protocol):
         self._waiting.pop(call, None)
 
     def unread(self, more: int) -> None:
-        """Add `more` bytes, which can be negative, to the size of unread responses."""
+        """Add `more` (possibly negative) to the size of unread responses, and begin waiting calls if there is room."""
         self._unread_bytes += more
         while self._waiting and self._unread_bytes <= UNREAD_BYTES_MAX:
             self._waiting.popitem(last=False)[0].begin()

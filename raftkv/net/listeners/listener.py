@@ -35,7 +35,7 @@ SILENCE_S: Final = 10.0
 FILES_RESERVED: Final = 256
 """Number of open files that are reserved for the node's log, its state and its peers, and not available for clients."""
 CUT_OFF_S: Final = 1.0
-"""Time in which error responses can still reach clients after their calls were ended, in seconds."""
+"""Time that clients get to receive the error responses after their calls were cut off, in seconds."""
 
 
 def elsewhere(urls: Sequence[str] = ()) -> Answer:
@@ -156,7 +156,9 @@ class Listener:
         return None if self._tls is None else self._tls.identify(transport)
 
     def arrived(self, newcomer: _UnidentifiedConnection, transport: asyncio.Transport) -> bool:
-        """Register a connection. Returns False if there are too many, or the port was closed after it was accepted."""
+        """Register a connection. Returns False if there are too many connections, or if the listener has closed
+        meanwhile.
+        """
         if not self._servers:
             return False
         if len(self._connections) >= self._connections_max:

@@ -30,7 +30,7 @@ class RequestStream:
         self._news: asyncio.Future[None] | None = None
 
     def add(self, stream: Stream, piece: bytes) -> None:
-        """Add the next part of the body, which is empty if the body has only ended.
+        """Add the next part of the body. An empty part only signals the end of the body.
 
         Raises:
             TooLarge: a request exceeds the limit.

@@ -73,7 +73,7 @@ class PendingCall(Protocol):
 Raw = Callable[[Port, int], Served]
 """Function that creates the HTTP/2 stream for a call. The second argument is the identifier of the HTTP/2 stream."""
 BatchHandler = Callable[[bytes, PendingCall], bool]
-"""Handler that executes the requests of several calls together. Returns False if this one must be executed alone."""
+"""Handler that adds a request to a batch with those of other calls. Returns False if the request must run alone."""
 
 
 def failed_to_answer() -> RequestError:

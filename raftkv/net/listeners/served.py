@@ -1,4 +1,4 @@
-"""The base class of the HTTP/2 streams that a port serves, and their view of the connection."""
+"""The base class of the HTTP/2 streams that a port serves, and their interface to the connection."""
 
 from __future__ import annotations
 

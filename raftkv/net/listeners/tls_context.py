@@ -24,7 +24,7 @@ _VERSIONS = {
 
 @dataclass(frozen=True, slots=True)
 class ServerPair:
-    """Paths of a server's certificate and key, and the command-line flags that contain these paths."""
+    """Paths of a server's certificate and key, and the command-line flags that set them."""
 
     certificate: Path
     key: Path

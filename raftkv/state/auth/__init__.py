@@ -8,10 +8,9 @@
                               ▼
                     `judging`: is the command allowed?
 
-The module `judging` has a table with the permissions that each kind of command needs. Every kind of command must have a
-row in this table, which is checked at import. `raftkv.state.machine` checks the caller's permissions when it applies a
-write, and when it executes a read. A request without a login has the caller `NOBODY`, who has no permissions while
-authentication is on.
+The module `judging` has a table with the permissions that each kind of command needs. A check at import ensures that no
+kind is missing from it. `raftkv.state.machine` checks the caller's permissions when it applies a write, and when it
+executes a read. A request without a login has the caller `NOBODY`, who has no permissions while authentication is on.
 
     caller     the caller of a request                            changes    UserAdd, RoleGrantPermission, …: etcd's rules
     key_set    sets of keys, as ranges                            tokens     login tokens

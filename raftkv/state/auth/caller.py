@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 ALWAYS_VALID: Final = 2**63 - 1
-"""Auth revision of a login with a certificate, which no change of users makes invalid."""
+"""Auth revision for a login with a certificate. It is the highest possible one, so the login never becomes outdated."""
 
 
 class Caller(NamedTuple):

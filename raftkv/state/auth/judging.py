@@ -19,7 +19,7 @@ from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import Rights, UserTable
 
 LeaseIsIn = Callable[[int, KeySet], bool]
-"""Returns whether a set contains all keys of a lease. A missing lease has no keys, so every set does."""
+"""Returns whether a set of keys contains all keys of a lease. True for a lease that does not exist."""
 
 
 def require_root(rights: Rights) -> None:
@@ -49,8 +49,10 @@ def check_delete_range(rights: Rights, request: rpc_pb2.DeleteRangeRequest) -> N
 
 
 def check_lease(rights: Rights, lease: int, lease_is_in: LeaseIsIn) -> None:
-    """Attaching a key, renewing and revoking decide how long all keys of a lease live, so the caller must be allowed to
-    write them all.
+    """Check that the caller may write all keys of a lease.
+
+    This permission is needed to attach a key to the lease, or to renew or revoke it, because these operations affect
+    the lifetime of its keys.
     """
     if not rights.is_root and not lease_is_in(lease, rights.writes):
         raise PermissionDenied(PERMISSION_DENIED)
@@ -108,8 +110,8 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "tokens_used": None,
     }
 )
-"""The check for each kind of command; None for kinds that only members create. While authentication is on, all others
-need at least a valid login.
+"""The permission check for each kind of command. It is None for the kinds that only members create. While
+authentication is on, every kind with a check needs at least a valid login.
 """
 
 

@@ -2,7 +2,7 @@ r"""A set of keys, stored as ranges that neither overlap nor touch. A binary sea
 or a whole range.
 
 Ranges have the form of etcd's requests: a key and its `range_end`. An empty `range_end` means a single key, and `\0`
-means all keys from the first one on.
+means that the range has no upper bound.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ class KeySet:
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]] = ()) -> None:
         borders: list[bytes] = []
-        """Sorted starts and exclusive ends of the ranges, alternating. A last range without a bound has no end."""
+        """The start and the exclusive end of each range, in ascending order. The last end is missing if its range has
+        no upper bound.
+        """
         for start, end in sorted(map(_bounds, ranges), key=itemgetter(0)):
             if end is not None and end <= start:
                 continue
@@ -49,7 +51,9 @@ class KeySet:
         return at == len(self._borders) or (end is not None and end <= self._borders[at])
 
     def holds_all(self, next_key: Callable[[bytes], bytes | None]) -> bool:
-        """Return whether this set contains another one, of which it reads only about one key per own range.
+        """Return whether this set contains every key of another set.
+
+        Only about one key of the other set is read for each range of this set.
 
         Args:
             next_key: returns the first key of the other set at or after its argument; None if there is none.
@@ -66,7 +70,7 @@ class KeySet:
 
 
 def _bounds(one: tuple[bytes, bytes]) -> tuple[bytes, bytes | None]:
-    """Return the start and the end (exclusive) of a range. If the range has no upper bound, its end is None."""
+    """Return the start and the exclusive end of a range. The end is None if there is no upper bound."""
     key, range_end = one
     if not range_end:
         return key, key + b"\0"

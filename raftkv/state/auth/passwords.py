@@ -19,10 +19,12 @@ SALT_BYTES: Final = 16
 _COST, _BLOCK, _LANES, _KEY_BYTES = 16384, 8, 1, 32
 _MEMORY_BYTES_MAX: Final = 256 << 20
 _BCRYPT_BYTES_MAX: Final = 72
-"""etcd ignores the rest of a password, whereas the library refuses it."""
+"""etcd ignores the bytes of a password beyond this length, whereas the `bcrypt` library rejects a longer password."""
 
 NOBODYS: Final = f"scrypt${_COST}${_BLOCK}${_LANES}${b64encode(bytes(SALT_BYTES)).decode()}$"
-"""Hash that no password matches. Checking it for an unknown user hides from response times which users exist."""
+"""A hash that no password matches. Logins of unknown users are checked against it, so that response times do not reveal
+which users exist.
+"""
 
 
 def hashed(password: str, *, salt: bytes) -> str:

@@ -26,8 +26,7 @@ TOKENS_PER_USER_MAX: Final = 10_000
 A script that logs in for every command creates this many tokens in a minute.
 """
 USES_TOLD_IN_A_TTL: Final = 4
-"""Within the TTL of a token, members report the tokens in use this often, and the replicated clock advances at least
-this often.
+"""Minimum number of times per token TTL that members report the tokens in use, and that the replicated clock advances.
 """
 CLOCK_EVERY_MS: Final = 60_000
 """While tokens exist, the leader advances the replicated clock at least this often, however long their TTL is."""
@@ -48,7 +47,9 @@ class Token:
 
     @property
     def deadline_ms(self) -> int:
-        """Expiry by the replicated clock, with a margin, because that clock might have lagged at the last use."""
+        """Time at which the token expires, by the replicated clock. It includes a margin, because that clock might have
+        been behind when `used_at_ms` was recorded.
+        """
         return self.used_at_ms + self.ttl_ms + self.ttl_ms // USES_TOLD_IN_A_TTL
 
     def encode(self) -> bytes:
@@ -78,10 +79,14 @@ class Tokens:
         for digest, token in self._tokens.items():
             self._digests[token.caller.user].add(digest)
         self._deadlines = [(token.deadline_ms, digest) for digest, token in self._tokens.items()]
-        """Heap of all tokens by expiry. The time of a token that was used since it was added is too early."""
+        """Heap of (deadline, digest) for all tokens. Using a token does not update its entry, so the deadline in an
+        entry can be earlier than the real one.
+        """
         heapify(self._deadlines)
         self._uses: dict[str, list[tuple[int, bytes]]] = {}
-        """For each user at the limit, a heap of the tokens by last use. Its times can be too early, never too late."""
+        """For each user with `TOKENS_PER_USER_MAX` tokens, a heap of (time of last use, digest). As in `_deadlines`,
+        the time in an entry can be earlier than the real one.
+        """
         self._changed: set[bytes] = set()
         self.clock_every_ms = CLOCK_EVERY_MS
         """While login tokens exist, the leader advances the replicated clock at least once in this interval."""
@@ -97,7 +102,7 @@ class Tokens:
         return None if token is None else token.caller
 
     def add(self, digest: bytes, caller: Caller, *, ttl_ms: int, now_ms: int) -> None:
-        """Store a new token."""
+        """Store a new token. If its user is at the limit, remove the user's least recently used token."""
         if digest in self._tokens:
             return
         token = Token(caller, ttl_ms, now_ms)

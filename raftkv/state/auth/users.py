@@ -22,7 +22,7 @@ _WRITES: Final = frozenset({Types.WRITE, Types.READWRITE})
 
 
 class Permission(NamedTuple):
-    """Permission to read or write a range of keys. A role has at most one permission for the same range of keys."""
+    """Permission to read or write a range of keys. A role has at most one permission per range."""
 
     key: bytes
     range_end: bytes
@@ -48,7 +48,7 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """A role. The permissions of a role are sorted, so that equal roles are stored as equal bytes."""
+    """A role. Its permissions are sorted, so that equal roles are stored as equal bytes."""
 
     permissions: tuple[Permission, ...] = ()
 
@@ -83,7 +83,9 @@ class UserTable:
     users: Mapping[str, User] = field(default_factory=lambda: MappingProxyType({}))
     roles: Mapping[str, Role] = field(default_factory=lambda: MappingProxyType({}))
     _rights_by_roles: dict[str, tuple[Roles, Rights]] = field(default_factory=dict, compare=False, repr=False)
-    """Cache of each user's permissions, with the roles that they come from. Later tables share it."""
+    """Cache of each user's permissions, with the roles from which they were computed. Tables that are derived from this
+    table share the cache.
+    """
     _rights: dict[str, Rights] = field(default_factory=dict, init=False, compare=False, repr=False)
     """Cache of each user's permissions in this table, filled at the user's first request."""
     _puts: dict[Caller, KeySet] = field(default_factory=dict, init=False, compare=False, repr=False)

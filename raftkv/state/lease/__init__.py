@@ -8,9 +8,9 @@
 The clocks of different nodes do not agree. In etcd, only the leader's memory has the remaining time of each lease, so
 every change of the leader restores the full TTL, and a lease can exist long after its last renewal. In raftkv, the
 replicated state contains a clock in milliseconds, which only the leader advances, with a log entry. While leases exist,
-it does so about four times a second, and at the next deadline. A lease ends with the entry that moves the clock past
-its deadline, so at the same log index on every node. Leases end in the same order everywhere (by deadline, then ID),
-and all keys of a lease are deleted in one revision.
+the leader advances it about four times a second, and at the next deadline. A lease ends with the entry that moves the
+clock past its deadline, and therefore at the same log index on every node. Leases end in the same order everywhere (by
+deadline, then ID), and all keys of a lease are deleted in one revision.
 
 - A renewal is a log entry, too. When the client gets the response, a quorum has stored it, so every later leader has
   it.
@@ -19,7 +19,7 @@ and all keys of a lease are deleted in one revision.
 - A deposed leader cannot end a lease: nodes ignore an advance that was created in an earlier term than its log entry.
 - A leader's own clock can be up to half a second ahead of the replicated clock. Each deadline is therefore half a
   second later than the TTL requires. If no log entry can be committed, the replicated clock stops, too.
-- While there are no leases, the clock writes no log entries for them.
+- While there are no leases, the leader advances the clock only for sessions and tokens.
 
     validate   limits of TTLs                     clock     when the leader advances the replicated clock
     commands   grant, renew, revoke, advance      reading   time to live, list of leases

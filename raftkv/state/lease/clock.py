@@ -16,12 +16,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 ADVANCE_EVERY_MS = 250
-"""Interval of advances while there are leases. If the leader fails, the time from its last advance to the next election
-is not counted.
+"""Interval between advances of the replicated clock while there are leases. If the leader fails, the time from its last
+advance to the next election is not counted.
 """
 COARSE_EVERY_MS = 60_000
-"""Interval of advances while there are no leases, but sessions or tokens, which live for minutes. It is shorter if
-tokens have a short TTL.
+"""Interval between advances while there are sessions or tokens, but no leases. Sessions and tokens usually live for
+minutes. If tokens have a short TTL, a shorter interval is used.
 """
 LEAD_MAX_MS = 500
 """How far a leader's own clock can be ahead of the replicated clock. It is added to each deadline, so that no lease
@@ -31,7 +31,7 @@ ends early. It affects the result of log entries, so it must be equal on all nod
 
 @dataclass(frozen=True, slots=True)
 class ClockView:
-    """The replicated clock after the last applied log entry, and what the leader needs to know to advance the clock."""
+    """The replicated clock after the last applied log entry, and the state that determines when to advance it."""
 
     index: int
     term: int

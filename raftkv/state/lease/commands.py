@@ -16,13 +16,13 @@ from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
 
 LEASES_ENDED_MAX = 500
-"""Maximum number of leases that one advance of the clock ends. The others end with the next one."""
+"""Maximum number of leases that one advance of the clock ends. Other expired leases wait for the next advance."""
 KEYS_DELETED_MAX = 5_000
-"""After one advance has deleted this many keys, in about 50 ms, other expired leases wait for the next one."""
+"""An advance ends no further leases once it has deleted this many keys, which takes about 50 ms."""
 
 
 def grant(store: Store, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
-    """Raises: FailedPrecondition: the lease exists."""
+    """Grant a lease. Raises FailedPrecondition if its ID is in use."""
     leases = store.leases
     if leases.exists(request.ID):
         raise FailedPrecondition(LEASE_EXISTS)
@@ -58,9 +58,12 @@ def revoke(store: Store, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRe
 def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -> None:
     """Advance the replicated clock, and end the expired leases, each in a revision of its own, as in etcd.
 
-    The command is ignored in three cases. It was created in an earlier term than its log entry, so by a deposed leader.
-    It would set the clock back. Or it is `coarse` (created while there were no leases) and a lease exists now, which a
-    step of a minute could end too early.
+    The command is ignored if any of the following is true:
+
+    - A deposed leader created it: its term differs from that of its log entry.
+    - It would set the clock back.
+    - It is `coarse` (created while there were no leases), and a lease exists now. A coarse advance can be as large as a
+      minute, and could end that lease too early.
     """
     leases = store.leases
     is_meant = command.term == entry_term and not (command.coarse and leases.next_deadline_ms is not None)
@@ -96,7 +99,9 @@ def _end(store: Store, lease: Lease) -> int:
 
 
 def _deadline_ms(clock_ms: int, ttl_s: int) -> int:
-    """Return when a lease expires by the replicated clock, with a margin, because a leader's clock can be ahead."""
+    """Return when a lease expires by the replicated clock. The margin covers the time by which the leader's own clock
+    can be ahead.
+    """
     return clock_ms + ttl_s * 1000 + LEAD_MAX_MS
 
 

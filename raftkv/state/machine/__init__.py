@@ -10,12 +10,12 @@
                                               state/data.mdb ──► snapshot file (sealed) ──► another node: install
 
 A crash loses the changes since the last LMDB commit, but not their log entries. After a restart, the node applies the
-log entries since the last LMDB commit again. A node applies an entry as soon as a quorum has stored it, so this entry
-might still be missing in the node's own log.
+log entries since the last LMDB commit again. A node applies an entry as soon as a quorum has stored it, even if the
+node's own log has not saved it yet.
 
 The state machine keeps the log entries since the last LMDB commit in memory. If LMDB cannot finish a transaction
 because its map or the disk is full, the node returns to the state of the last commit, and applies the later log entries
-again. The caller of the state machine sees no error, but only a delay.
+again. A full map only delays the caller. A full disk raises DiskFullError.
 
 The same log entries always have the same result, because no code here uses a clock, random numbers or the order of a
 set. Nodes with the same applied index have the same state, which they check with `prepare_hash`.

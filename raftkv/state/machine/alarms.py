@@ -26,7 +26,9 @@ _KEY = b"alarms"
 
 @dataclass(frozen=True, order=True, slots=True)
 class Alarm:
-    """An active alarm. `by_itself`: the member has raised it, and clears it when the cause is gone."""
+    """An active alarm. `by_itself` means that the member raised the alarm itself, and will clear it when the cause is
+    gone.
+    """
 
     kind: int
     """An `AlarmType`, such as NOSPACE. Data of earlier releases might contain NONE, which has no effect."""
@@ -42,7 +44,7 @@ Alarms = tuple[Alarm, ...]
 
 
 def load(store: Store) -> Alarms:
-    """Return the stored alarms. Raises CorruptionError if the record that contains the alarms is damaged."""
+    """Return the stored alarms. Raises CorruptionError if their record is damaged."""
     found = meta.get(store, _KEY)
     if found is None:
         return ()
@@ -61,11 +63,11 @@ def write(store: Store, alarms: Alarms) -> None:
 def changed(
     alarms: Alarms, change: store_pb2.AlarmChange, *, members: Collection[NodeId]
 ) -> tuple[Alarms, rpc_pb2.AlarmResponse | ResourceExhausted]:
-    """Return the alarms after a command that raises, clears or lists them, and the response. The response contains the
-    raised or cleared alarm, even if it was already active.
+    """Return the alarms after a command that raises or clears an alarm, and the response to the command.
 
-    A client can clear every alarm, but a member does not clear one that a client has raised. Only the number of alarms
-    for unknown member IDs is limited.
+    The response contains the raised or cleared alarm, even if a raised alarm was already active. A client can clear any
+    alarm, but a member does not clear an alarm that a client has raised. The number of alarms is limited only for IDs
+    that belong to no member.
     """
     request = change.request
     at = next((one for one in alarms if (one.kind, one.member) == (request.alarm, request.memberID)), None)

@@ -33,15 +33,17 @@ Answer = (
     | LargeResponse
     | RequestError
 )
-"""The response to a command, with only `revision` in its header. An error is a response, too, equal on all nodes."""
+"""The response to a command, with only `revision` in its header. An error is also a response, and is the same on all
+nodes.
+"""
 
 
 @immutable
 class AppliedBatch:
     """The responses to the commands of one batch, in the same order.
 
-    `physical_revision` is the highest revision of a compaction with the option `physical`, or 0. Its client gets the
-    response when `StateMachine.removed_revision` has reached it.
+    `physical_revision` is the highest revision of a compaction with the option `physical`, or 0. The client of that
+    compaction gets its response when `StateMachine.removed_revision` has reached this revision.
     """
 
     sequence: int

@@ -28,7 +28,9 @@ from raftkv.version import LONG_KEYS, ONE_HISTORY, SELF_REPAIR
 
 _parse_batch = store_pb2.CommandBatch.FromString
 OPERATIONS_PER_STEP = 500
-"""A long txn is interrupted after this number of operations, which take about 10 ms, so that short reads can run."""
+"""A batch pauses between two commands once its txns have had this many operations (about 10 ms), so that short reads
+can run.
+"""
 _ONCE = frozenset({"put", "delete_range", "txn"})
 """Kinds of commands that are applied exactly once in a client session. Other kinds ignore the session."""
 
@@ -45,8 +47,10 @@ class Application:
         """Counter that increases with each change of the membership or the member table."""
 
     def apply(self, entry: Entry, wanted: tuple[int, int] | None) -> Steps[AppliedBatch | None]:
-        """Apply a log entry, in steps (`Store.in_steps`). Returns the responses to its commands if the node `wanted`
-        has proposed them and they were not applied before; otherwise None.
+        """Apply a log entry, in steps (`Store.in_steps`).
+
+        `wanted` is the (origin, incarnation) of the node that needs responses. Returns the responses if that node
+        proposed the entry's batch and the batch was not applied before; otherwise None.
         """
         records = self.records
         membership = records.applied.membership
@@ -110,7 +114,8 @@ class Application:
         """Apply a plain put that certainly succeeds, and return its revision. Returns 0 for any other put, which is
         left to `_apply_command`.
 
-        The effect is the same, but this saves 4 to 9 µs: a fifth of the time of a put in a mixed batch.
+        The effect is the same as with `_apply_command`, but this method saves 4 to 9 µs: a fifth of the time of a put
+        in a mixed batch.
         """
         put = command.put
         if not is_plain(put):
@@ -294,8 +299,10 @@ class Application:
         return entry.membership
 
     def _keep_voters(self, count: int) -> None:
-        """Store the number of voters as a cluster setting, unless it is set. A voter that a tie-break has turned into a
-        learner then automatically becomes a voter again. A cluster of one gets 2, so that a second member votes.
+        """Store `count` as the cluster setting `voters`, unless that setting already has a value.
+
+        With this setting, a voter that a tie-break has demoted to a learner is promoted again automatically. For a
+        cluster with one voter, the caller passes 2, so that a second member becomes a voter.
         """
         fields = settings_pb2.ClusterSettings(voters=count)
         self._change_settings(self._store, settings_pb2.SettingsChange(fields=fields, only_missing=True))

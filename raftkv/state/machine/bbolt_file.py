@@ -6,9 +6,9 @@
     leaf     │ flags 4 │ position 4 │ key size 4 │ value size 4 │
     bucket   │ root page 8 │ sequence 8 │                            with root page 0, a leaf page follows inline
 
-Numbers are little-endian. Pages 0 and 1 are meta pages, of which the later valid one counts. The values of the root
-bucket are the named buckets. Only meta pages have a checksum, so every position is checked before it is used, and
-memory does not depend on the size of the file.
+Numbers are little-endian. Pages 0 and 1 are meta pages, and the valid one with the higher txid is used. The values of
+the root bucket are the named buckets. Only meta pages have a checksum, so every position is checked before it is used.
+Memory use does not depend on the size of the file.
 
 Source: go.etcd.io/bbolt, format version 2.
 """
@@ -26,7 +26,9 @@ from raftkv.errors import CorruptionError
 MAGIC: Final = struct.pack("<I", 0xED0CDAED)
 """The four bytes after the header of a meta page."""
 RECORD_BYTES_MAX: Final = 256 << 20
-"""Far above etcd's default of 1.5 MiB for a request. It keeps a damaged size from using up the memory."""
+"""Limit that keeps a damaged size field from exhausting the memory. It is far above etcd's default limit for a
+request, 1.5 MiB.
+"""
 
 _VERSION: Final = 2
 _PAGE_SIZES: Final = tuple(1024 << shift for shift in range(7))

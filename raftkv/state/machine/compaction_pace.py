@@ -1,13 +1,14 @@
 """Decides when compacted records are removed from disk: requests have priority, but removal is faster than writing.
 
 For each new record, compaction checks more than one old record (`RECORDS_PER_RECORD`), and removes it if no read needs
-it. Between two jobs (log entries or reads), the apply thread removes a slice in about 1 ms, so a job usually waits for
-one slice at most. While idle, the thread removes more, with pauses that leave most of the processor to other threads.
+it. Between two jobs (log entries or reads), the apply thread removes a slice of old records, which takes about 1 ms, so
+a job usually waits for one slice at most. While idle, the thread removes more, with pauses that leave most of the
+processor to other threads.
 
 The disk therefore does not fill up under permanent load. The removal is at most `OWED_SLICES_MAX` slices behind its
-schedule, plus those that the latest job has added, so a million compacted records are gone before a million new ones
-are written. A fixed share of the thread's time would not always be enough, because the cost of puts and removals
-depends on the host and the data.
+schedule, plus the slices that the latest job has made due. A million compacted records are therefore gone before a
+million new ones are written. A fixed share of the thread's time would not always be enough, because the cost of puts
+and removals depends on the host and the data.
 
 Removing a record takes about as long as writing one, mostly to write the changed pages in the next commit. At 20,000
 puts/s, the removal takes a fifth to a quarter of the apply thread's time until it is complete.
@@ -33,11 +34,12 @@ OWED_SLICES_MAX = 10
 """If more slices than this are overdue, the apply thread removes several before its next job."""
 
 QUIET_S = 0.02
-"""After this time without a job, the apply thread removes additional slices. Under full load, it never waits so long.
+"""After this time without a job, the apply thread removes additional slices. Under full load, it is never idle for this
+long.
 """
 
 PAUSE_S = 0.003
-"""Pause of an idle apply thread after each slice: three times the duration of its removal."""
+"""Pause of an idle apply thread after each slice: three times as long as removing the slice takes."""
 
 
 class CompactionPace:
@@ -48,11 +50,11 @@ class CompactionPace:
         self._owed = 0.0
 
     def wrote(self, records: int) -> None:
-        """Record that `records` records were added to the history."""
+        """Add the removal work that is due for `records` new records."""
         self._owed += RECORDS_PER_RECORD * records
 
     def looked_at(self, records: int) -> None:
-        """Record that `records` compacted records were processed, so that their removal is no longer overdue."""
+        """Subtract `records` from the number of overdue records, because compaction checks that many in a slice."""
         self._owed = max(0.0, self._owed - records)
 
     def before_job(self, remove_slice: Callable[[], bool], *, is_compacted: bool) -> bool:

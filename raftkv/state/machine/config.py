@@ -29,22 +29,24 @@ class StoreLimits:
     map_bytes: int = 256 << 20
     """Initial size of LMDB's map, which doubles when half full. The file is sparse, so unused parts cost nothing."""
     commit_interval_s: float = 1.0
-    """Maximum interval between two LMDB commits. Each is synced, which slows down the log on the same disk, so commits
-    should be rare. A crash loses nothing, because the log contains all entries since the last commit.
+    """Maximum interval between two LMDB commits. Each commit is synced, which slows down the log on the same disk, so
+    commits should be rare. A crash loses nothing, because the log contains all entries since the last commit.
     """
     commit_operations: int = 8_000
     """A commit is due after this many operations, because changed pages stay in memory until then. Removals of
     compacted records have a separate counter with the same limit.
     """
     small_index_pages: int = 8_000
-    """While the index has at most this number of pages (about 250,000 versions of keys), `commit_operations` only limits
-    removals. Operations cannot change more pages than the index has, so frequent commits would only write the same
-    pages again and again. The limit equals `commit_operations`, so that about as many changed pages stay in memory.
-    Removals change further pages, so this exception does not apply while compacted records are removed.
+    """While the index has at most this many pages (about 250,000 versions of keys), the number of operations does not
+    trigger a commit.
+
+    Operations cannot change more pages than the index has, so frequent commits would only rewrite the same pages. The
+    value equals `commit_operations`, so both limits keep about as many changed pages in memory. The exception does not
+    apply while compacted records are being removed, because removals change additional pages.
     """
     commit_bytes: int = 16 << 20
-    """A commit is due when the entries since the last one have this total size. They stay in memory, because they must
-    be applied again if LMDB loses its transaction.
+    """A commit is due when the log entries since the last commit reach this total size. They stay in memory, because
+    they must be applied again if LMDB loses its transaction.
     """
     compact_records: int = 100
     """Records per call of `compact_some`, which takes about 1 ms. A request might have to wait that long."""

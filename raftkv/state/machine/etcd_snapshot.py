@@ -76,8 +76,8 @@ def convert_etcd_snapshot(path: Path, state: Path) -> str:
 
 
 def _first_records(identity: int) -> records.Records:
-    """Return records in which all data is the effect of log entry 1. No log has this entry, so members that join later
-    get a snapshot.
+    """Return the state machine's records for a converted state, which treat all its data as the result of log entry 1.
+    No log contains this entry, so members that join later get a snapshot.
     """
     membership = Membership(voters=frozenset({identity}))
     first = records.first(Bootstrap(cluster_id=identity, members=[], membership=membership))
@@ -88,7 +88,7 @@ def _first_records(identity: int) -> records.Records:
 
 
 def _committing(store: Store, found: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield records for the store, and commit it in between, which bounds the changed pages in memory."""
+    """Yield the records of `found`, and commit the store at intervals to limit the changed pages in memory."""
     count = size = 0
     for key, value in found:
         yield key, value
@@ -125,10 +125,10 @@ def _copy_history(etcd: BboltFile, store: Store) -> None:
                 keys_of_ended_leases[lease] += step
                 if not keys_of_ended_leases[lease]:
                     del keys_of_ended_leases[lease]
-    # etcd keeps a key whose lease is missing for ever. Here, every key needs its lease.
+    # etcd never deletes a key whose lease is missing. raftkv needs the lease to exist, so it gets the maximum TTL.
     for lease in sorted(keys_of_ended_leases):
         grant(store, rpc_pb2.LeaseGrantRequest(ID=lease, TTL=TTL_MAX_S))
-    # A compaction takes effect when it is scheduled, and can have removed the last revision.
+    # In etcd, a compaction takes effect when it is scheduled. It might have removed the latest revision's records.
     stored = (etcd.get(b"meta", name) for name in (b"scheduledCompactRev", b"finishedCompactRev"))
     compacted = max((_revision_in(etcd, one)[0] for one in stored if one), default=NEVER_COMPACTED)
     store.revision = max(previous[0], compacted)
@@ -152,7 +152,7 @@ def _change_in(etcd: BboltFile, main: int, value: bytes, *, is_deletion: bool) -
 
 
 def _users_of(etcd: BboltFile) -> UserTable:
-    """Return the users and roles. Signed tokens from before their last change are invalid, as in etcd."""
+    """Return the users and roles. As in etcd, signed tokens are invalid if they predate the last auth change."""
     (revision,) = struct.unpack(">Q", etcd.get(b"auth", b"authRevision") or struct.pack(">Q", 1))
     users, roles = {}, {}
     for name, value in etcd.records(b"authUsers"):

@@ -151,7 +151,7 @@ def with_roles(table: MemberTable, membership: Membership) -> MemberTable:
     """Return the table with each member marked as a voter or a learner, according to `membership`.
 
     A change can also affect members that its log entry does not name. In a joint configuration, a member counts as a
-    voter if it is in the old or the new set.
+    voter if it is in the old or the new set of voters.
     """
     voters = membership.voters | membership.outgoing_voters
     for member in table.members:

@@ -2,8 +2,9 @@
 
 A node proposes a batch again if the leader changed and the first proposal might be lost, so the log can contain it
 twice. Each batch has the ID of the proposing member (`origin`), a number that increases with each start of this member
-(`incarnation`), and a sequence number. It also has a floor, below which the member promises never to propose again. For
-each member, the state machine therefore stores only the floor and the applied sequence numbers above it.
+(`incarnation`), and a sequence number. It also has a floor: the member will never again propose a batch with a lower
+sequence number. For each member, the state machine therefore stores only the floor and the applied sequence numbers
+above it.
 
 These records are part of the replicated state and of snapshots, and are never deleted.
 """
@@ -57,8 +58,7 @@ class Origins:
         if record is None or record.incarnation < incarnation:
             record = self._records[origin] = OriginRecord(incarnation)
         elif record.incarnation > incarnation:
-            # The batch is from an earlier run of the node that proposed it, and this earlier run no longer waits for a
-            # result.
+            # The proposer has restarted since it proposed this batch, so it no longer waits for the result.
             return False
         self._changed.add(origin)
         applied = record.applied
@@ -84,7 +84,9 @@ class Origins:
         return Origins({origin: OriginRecord(record.incarnation, record.floor, set(record.applied))})
 
     def is_applied(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether a batch was applied. This is only reliable while its member might still propose it again."""
+        """Return whether a batch was applied. The result is reliable only while the proposer still waits for the batch.
+        After that, the floor can pass a batch that was never applied.
+        """
         record = self._records.get(origin)
         if record is None or record.incarnation != incarnation:
             return False

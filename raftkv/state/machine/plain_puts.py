@@ -23,9 +23,11 @@ from raftkv.state.mvcc.commands import reads_previous
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
 MANY_COMMANDS: Final = 8
-"""From this number of commands on, handling a batch as lists is faster than handling each command."""
+"""Minimum number of commands for which handling a batch as lists is faster than handling each command."""
 COLUMNS_COMMAND_BYTES_MAX: Final = 4096
-"""If the commands are larger than this on average, parsing a batch again as columns takes longer than it saves."""
+"""If the average command is larger than this, parsing the batch a second time as columns (one list per field) takes
+longer than it saves.
+"""
 
 _session_fields: Final = attrgetter("session", "sequence", "settled_below")
 
@@ -58,14 +60,15 @@ class PlainPuts:
 
 
 def is_plain(put: rpc_pb2.PutRequest) -> bool:
-    """Return whether a put is plain. The field `put` of another kind of command is empty, and is not."""
+    """Return whether a put is plain. For a command of another kind, `command.put` is empty, and the result is False."""
     return 0 < len(put.key) <= KEY_BYTES_MAX and not reads_previous(put)
 
 
 def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     """Return the puts of a batch, which is the result of parsing `data`.
 
-    Returns None if the batch contains any other command, or a put that the batch itself has already settled.
+    Returns None if the batch contains any other command, or a put whose sequence number is below the `settled_below`
+    that the batch has already given for its session.
     """
     commands = batch.commands
     has_many_small = len(commands) >= MANY_COMMANDS and len(data) <= len(commands) * COLUMNS_COMMAND_BYTES_MAX
@@ -100,7 +103,8 @@ def _from_commands(commands: Sequence[store_pb2.Command]) -> PlainPuts | None:
 
 
 def _from_columns(columns: store_pb2.CommandColumns.Commands, count: int) -> PlainPuts | None:
-    """Read `count` plain puts that are alike: all have a value, all or none have a lease, and all have the same session.
+    """Read `count` plain puts from columns, which have one list per field. The puts must be alike: all have a value,
+    all or none have a lease, and all have the same session.
 
     Returns None for all other puts, because a column does not show which commands lack a field. `_from_commands` then
     decides. Columns save 1.5 µs per put each time a batch is read: a tenth of a put's time on a busy follower.

@@ -1,4 +1,4 @@
-"""Checks permissions of reads, on the same thread as the read, so that they cannot change in between."""
+"""Checks the permissions for a read on the thread that executes it, so that they cannot change before the read."""
 
 from __future__ import annotations
 

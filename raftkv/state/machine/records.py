@@ -46,7 +46,7 @@ from raftkv.wire import decode_snapshot_meta, encode_snapshot_meta
 FORMAT = 3
 """The storage format, with leases and sessions. A state with an unknown number is refused."""
 VERSIONED_FORMAT = 4
-"""The same format, for a cluster version above 1. Programs without cluster versions refuse this number."""
+"""The same format, marked for a cluster version above 1. Releases that predate cluster versions refuse this number."""
 
 SESSIONS_PER_SLICE = 500
 """Expired sessions to delete in one step, which takes about 1 ms. A request might have to wait that long."""
@@ -80,12 +80,14 @@ class Records:
     users: UserTable = field(default_factory=UserTable)
     tokens: Tokens = field(default_factory=Tokens)
     settings: ClusterSettings = field(default_factory=ClusterSettings)
-    """The cluster settings: this object is never modified, only replaced."""
+    """The cluster settings. The message is never modified, only replaced."""
     lineage: Lineage = field(default_factory=Lineage)
-    """The terms of the applied entries. Members that were upgraded at different times know different parts of it."""
+    """The terms of the applied entries. A member records them only since it was upgraded to a release with lineage, so
+    members can have different parts of it.
+    """
     write_index: int = 0
-    """Index of the last entry that changed keys or users. If an earlier release has applied entries, the last of them
-    counts as a write.
+    """Index of the last entry that changed keys or users. Earlier releases did not record it, so the last entry that
+    such a release has applied counts as a write.
     """
 
     def clock_view(self, leases: Leases) -> ClockView:
@@ -152,7 +154,7 @@ def load(store: Store) -> Records | None:
 
 
 def _load_lineage(store: Store, records: Records) -> None:
-    """Read the lineage. Entries that an earlier release has applied are missing from it, and become an unknown part."""
+    """Read the lineage. Earlier releases did not record it, so the entries that they applied are marked as unknown."""
     numbers = [number for (number,) in _U64.iter_unpack(meta.get(store, _LINEAGE_KEY) or b"")]
     known_to, records.write_index = _LINEAGE_AT.unpack(meta.get(store, _LINEAGE_AT_KEY) or bytes(_LINEAGE_AT.size))
     applied = records.applied
@@ -176,7 +178,7 @@ def check_version(version: int, *, place: Path) -> None:
 
 
 def write_version(store: Store, version: int) -> None:
-    """Store the cluster version in the database. A database without a stored version has the cluster version 1."""
+    """Store the cluster version, and mark the format as `VERSIONED_FORMAT`."""
     meta.put(store, _FORMAT_KEY, _U64.pack(VERSIONED_FORMAT))
     meta.put(store, VERSION_KEY, _U64.pack(version))
 

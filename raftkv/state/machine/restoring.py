@@ -38,7 +38,7 @@ class SnapshotStatus:
 
 
 def snapshot_status(path: Path) -> SnapshotStatus:
-    """Check a saved snapshot, and return its content. One of etcd is converted in a temporary directory for this.
+    """Check a saved snapshot, and return a summary. A snapshot of etcd is first converted in a temporary directory.
 
     Raises:
         CorruptionError: the file is truncated, altered, or not a snapshot of raftkv.
@@ -59,8 +59,8 @@ def snapshot_status(path: Path) -> SnapshotStatus:
 def copy_state(path: Path, state: Path, *, skip_hash_check: bool) -> bool:
     """Copy the database in `path`, a saved snapshot or a data file, to the empty directory `state`.
 
-    Returns whether the file was a snapshot. The data file of a member might lack the latest writes, because these
-    writes are only in the member's log.
+    Returns whether the file was a snapshot. The data file of a member might lack the latest writes, which are only in
+    its log.
 
     Raises:
         CorruptionError: the file is truncated, altered, or not a database of raftkv.
@@ -112,10 +112,10 @@ def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 
 
 
 def _new_cluster_id(store: Store, bootstrap: Bootstrap, bump_revision: int) -> int:
-    """Return a cluster ID that only members with the same first state share.
+    """Return a cluster ID that is the same only for members with the same initial state.
 
-    The members of a cluster are restored by separate commands, so their ID is computed from the flags and from the
-    content of the snapshot. A single member needs to agree with nobody, and gets a random ID.
+    The members of a cluster are restored by separate commands, so the cluster ID is computed from the flags and from
+    the content of the snapshot. A cluster with only one member gets a random ID.
     """
     old = records.load(store)
     if old is None or len(bootstrap.members) == 1:

@@ -1,8 +1,8 @@
 """Client sessions, which store the results of writes, so that a repeated write is applied only once.
 
 A client opens a session through the log, and numbers its writes. If it gets no response, it sends the same write again,
-to any node, and the state machine returns the stored result. Each write also carries the first number that the client
-might still repeat. Earlier results are deleted.
+to any node, and the state machine returns the stored result. Each write also carries the lowest number that the client
+might still repeat (`settled_below`). Results with lower numbers are deleted.
 
 Sessions are part of the replicated state and of snapshots, and expire by the replicated clock.
 
@@ -42,8 +42,8 @@ from raftkv.state.mvcc.responses import LargeResponse
 SESSION_TTL_MS = 10 * 60 * 1000
 """Time without use after which a session is deleted. No client waits that long for the result of a write."""
 SESSIONS_MAX = 100_000
-"""A session without writes in flight takes some hundred bytes. At this limit, a new session replaces one that was never
-used for a write, so that clients cannot block others with unused sessions.
+"""Maximum number of sessions. A session without writes in flight takes a few hundred bytes. At the limit, a new session
+replaces one that was never used for a write, so that unused sessions cannot lock out other clients.
 """
 ANSWERS_MAX = 65_536
 """Maximum number of results in a session, because a client might never confirm that it has received them."""
@@ -52,8 +52,8 @@ ANSWER_BYTES_MAX = 16 * 1024 * 1024
 ALL_ANSWER_BYTES_MAX = 128 * 1024 * 1024
 """Maximum total size of the results of all sessions. Beyond it, only the revisions of plain puts are stored."""
 KEPT_ANSWER_BYTES_MAX = 256 * 1024
-"""A larger result is sent, but not stored. If the write is repeated, an error says that it was applied, but that its
-result is lost.
+"""Maximum size of one stored result. A larger result is sent, but not stored. If the write is repeated, the client gets
+an error saying that the write was applied, but its result is lost.
 """
 
 
@@ -67,7 +67,9 @@ class Session:
     used_at_ms: int
     settled_below: int = 1
     answers: dict[int, tuple[int, int | bytes]] = field(default_factory=dict)
-    """By sequence number: a checksum of the command, and the revision of a plain put or else an encoded `Answer`."""
+    """The stored results by sequence number. Each is a pair of the command's checksum and the result: the revision for
+    a plain put, otherwise an encoded `Answer`.
+    """
     answer_bytes: int = 0
     user: str = ""
 
@@ -105,7 +107,9 @@ class Session:
         return len(self.answers) + count <= ANSWERS_MAX and self.answer_bytes < ANSWER_BYTES_MAX
 
     def answer_again(self, command: store_pb2.Command) -> Answer:
-        """Return the stored result of a repeated write. An error about the session means that it was not applied."""
+        """Return the response to a write that `is_new` has rejected: the stored result, or an error about the session.
+        With such an error, this request was not applied.
+        """
         if (known := self.answers.get(command.sequence)) is not None:
             return _decoded(known[1]) if known[0] == _check_of(command) else FailedPrecondition(SESSION_SHARED)
         if command.sequence < self.settled_below:
@@ -186,7 +190,7 @@ class Sessions:
         self._changed: set[int] = set()
         self._answer_bytes = sum(session.answer_bytes for session in self._sessions.values())
         self._idle = sorted((one.used_at_ms, id_) for id_, one in self._sessions.items() if not one.was_written_in)
-        """Heap of (time of last use, ID), with every session that has never written, and perhaps outdated entries."""
+        """Heap of (time of last use, ID) for all sessions that were never used for a write. Entries can be outdated."""
 
     def __len__(self) -> int:
         return self._count
@@ -197,7 +201,7 @@ class Sessions:
         Args:
             now_ms: current time of the replicated clock.
             user: name of the session's owner; empty without a login.
-            salt: a random number, so that another history of this cluster does not give a client the same ID.
+            salt: a random number, so that a diverged copy of this cluster does not issue the same ID.
         """
         if self._count >= SESSIONS_MAX and not self._forget_idle():
             return ResourceExhausted(TOO_MANY_SESSIONS)
@@ -266,7 +270,7 @@ class Sessions:
 
     @property
     def changed_count(self) -> int:
-        """Number of sessions that have changed since `take_changed`, without those deleted because they had expired."""
+        """Number of sessions that have changed since `take_changed`. Deletions of expired sessions do not count."""
         return len(self._changed)
 
     @property
@@ -295,8 +299,8 @@ class Sessions:
             del self._by_use[session.used_at_ms]
 
     def _forget_idle(self) -> bool:
-        """Delete the least recently used session that has never written, and of several the one with the smallest ID.
-        Returns False if there is none.
+        """Delete the least recently used session that was never used for a write. The smallest ID breaks a tie. Returns
+        False if there is no such session.
         """
         while self._idle:
             if (session_id := self._first_idle()) is not None:
@@ -309,7 +313,9 @@ class Sessions:
         return False
 
     def _first_idle(self) -> int | None:
-        """Return the ID of the first session in `_idle`. If that entry is outdated, mend it and return None."""
+        """Return the ID of the first session in `_idle`. If that entry is outdated, update or remove it, and return
+        None.
+        """
         used_at_ms, session_id = self._idle[0]
         session = self.find(session_id)
         if session is None or session.was_written_in:
@@ -334,7 +340,9 @@ def check_of_put(key: bytes, value: bytes) -> int:
 
 
 def _check_of(command: store_pb2.Command) -> int:
-    """Return a checksum that distinguishes commands with the same number, from two clients that share a session."""
+    """Return the checksum of a command. It detects that two clients share a session, and use the same sequence number
+    for different commands.
+    """
     if command.HasField("put"):
         return check_of_put(command.put.key, command.put.value)
     plain = store_pb2.Command()

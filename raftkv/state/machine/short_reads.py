@@ -39,8 +39,8 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
 
 
 def read_gets(store: Store, judge: ReadJudge, caller: Caller, requests: Sequence[Get]) -> list[bytes | RequestError]:
-    """Read single keys, if the caller has the permission; see `read_each`. A key without options is read only once,
-    because many clients often read the same key at the same time.
+    """Read single keys, if the caller has the permission; see `read_each`. Requests without options for the same key
+    share one read, because many clients often read the same key at the same time.
     """
     found: dict[bytes, bytes] = {}
 

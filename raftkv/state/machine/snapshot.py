@@ -7,9 +7,8 @@
 LMDB maps its file and trusts it. A truncated file would crash the process that reads it, so the seal is checked before
 LMDB opens a file.
 
-A received snapshot is moved into the state directory under a temporary name, loses its metadata and checksum, and is
-synced (`stage`). A single rename then replaces the data file (`swap_in`), so a crash leaves the old state or the new
-one.
+A received snapshot is moved into the state directory under a temporary name, truncated to its LMDB file, and synced
+(`stage`). A single rename then replaces the data file (`swap_in`), so a crash leaves the old state or the new one.
 """
 
 from __future__ import annotations
@@ -179,7 +178,8 @@ def stage(path: Path, state: Path, seal: Seal) -> None:
 
 
 def stage_copy(environment: Environment, reader: Reader, state: Path) -> None:
-    """Prepare a copy without free pages of the state that `reader` sees for `swap_in`. The copy is checked and synced.
+    """Prepare a file for `swap_in`: copy the state that `reader` sees, without free pages, then sync and check the
+    copy.
 
     Raises:
         CorruptionError: the copy was damaged, and is deleted.

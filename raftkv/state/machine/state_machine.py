@@ -1,8 +1,8 @@
 """The replicated state machine: applies committed entries, answers reads, commits to disk, and makes snapshots.
 
-The methods of the state machine block, and only one thread may call them. Any thread may read the properties of the
-state machine and its `records`, and use the results of `prepare_snapshot` and `prepare_hash`. The package `raftkv.state.mvcc` executes
-the commands that read and change keys.
+Its methods block, and only one thread may call them. Any thread may read its properties and `records`, and use the
+results of `prepare_snapshot` and `prepare_hash`. The package `raftkv.state.mvcc` executes the commands that read and
+change keys.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ CHANGED_SESSIONS_MAX = 2_500
 
 
 class Postponed(Exception):
-    """A snapshot or a hash must wait until many deletions are written. The caller must ask again after other jobs."""
+    """A snapshot or a hash must wait until deferred deletions are written. The caller must retry after other jobs."""
 
 
 class StateMachine:
@@ -72,7 +72,7 @@ class StateMachine:
     """
 
     def __init__(self, path: Path, limits: StoreLimits, clock: Callable[[], float]) -> None:
-        """Do not call the constructor, but the method `open`, which checks or creates the state."""
+        """Use `open` instead, which checks or creates the state."""
         self._path = path
         self._limits = limits
         self._store = Store(path, map_bytes=limits.map_bytes)
@@ -93,7 +93,7 @@ class StateMachine:
         self._clock = clock
         self.commit_durations = Durations()
         self.has_read_large = False
-        """Whether the last range response was so large that the event loop should not read the next one."""
+        """Whether the last range response was so large that the next read should not run on the event loop."""
         self.can_postpone = False
         """Whether `prepare_snapshot` and `prepare_hash` can raise `Postponed`."""
         self.while_committing: Callable[[], AbstractContextManager[None]] = nullcontext
@@ -142,7 +142,7 @@ class StateMachine:
         return machine
 
     def _load(self) -> None:
-        """After a commit, a restart or an error, load the replicated records from the last LMDB commit."""
+        """Load the records from the last LMDB commit, after the store was opened, replaced or rolled back."""
         found = records.load(self._store)
         if found is None:
             raise CorruptionError(f"{self._path}: the state machine's records are missing")
@@ -197,7 +197,7 @@ class StateMachine:
 
     @property
     def known_leases(self) -> Container[int]:
-        """IDs of some of the existing leases."""
+        """A cache of lease IDs. Every lease in it exists, but not every lease is in it."""
         return self._store.known_leases
 
     @property
@@ -230,7 +230,7 @@ class StateMachine:
         return self._store.operation_counts
 
     def is_applied(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether a batch was applied, for a node that got a snapshot instead of the entry with its batch."""
+        """Return whether a batch was applied. A node needs this if a snapshot has replaced the batch's entry."""
         return self.records.origins.is_applied(origin, incarnation, sequence)
 
     @property
@@ -297,8 +297,8 @@ class StateMachine:
     # --- when the map is full -----------------------------------------------------------------------------------------
 
     def _retry_when_full(self, what: str, step: Callable[[], _T]) -> _T:
-        """Call `step`, which writes to the store. If LMDB's map is full, make room and call it again. If the disk is
-        full, its changes are undone.
+        """Call `step`, which writes to the store. If LMDB's map is full, enlarge it and call `step` again. If the disk
+        is full, undo the changes of `step` and raise DiskFullError.
 
         The map usually grows after a commit, and fills up only if the changes between two commits need more than half
         of it.
@@ -311,8 +311,10 @@ class StateMachine:
                 self._make_room(error)
 
     def _make_room(self, error: Exception) -> None:
-        """Undo a call that failed on a full map or disk. Either aborts the LMDB transaction, so all entries since the
-        last commit are applied again. A full map is enlarged; for a full disk, the error is raised again.
+        """Undo a call that failed because the map or the disk was full.
+
+        The LMDB transaction is aborted, so all entries since the last commit are applied again. A full map is enlarged.
+        For a full disk, `error` is raised again.
         """
         self._store.abort()
         if isinstance(error, lmdb.MapFullError):
@@ -498,7 +500,7 @@ class StateMachine:
 
     def compact_before_job(self) -> bool:
         """Process some deferred deletions and expired sessions, and remove the compacted records that are overdue
-        (`compaction_pace`). Returns whether more is left, for when the thread is idle.
+        (`compaction_pace`). Returns whether work remains that the thread can do when it is idle.
         """
         self._do_deferred()
         has_more = self._compaction_pace.before_job(self._compact_slice, is_compacted=self.compact_due())
@@ -528,8 +530,10 @@ class StateMachine:
         self._written_last = 0
 
     def _finish_deferred(self) -> None:
-        """Before the commit for a snapshot or a hash, which has to finish all expired sessions and deferred deletions:
-        raise `Postponed` if that would take long and `can_postpone` is set.
+        """Raise `Postponed` if `can_postpone` is set and the commit for a snapshot or a hash would take long.
+
+        That commit has to process all expired sessions and deferred deletions. This method processes one slice of them,
+        and raises if any remain.
         """
         if self.can_postpone and self._has_deferred:
             self._do_deferred()
@@ -551,7 +555,7 @@ class StateMachine:
         return snapshot.PreparedSnapshot(self._store.environment, reader, self.records.cluster_id, self.records.applied)
 
     def install(self, path: Path, meta: SnapshotMeta, *, is_verified: bool = False) -> None:
-        """Replace the whole state by a received snapshot, and sync it, after all snapshots and hashes in progress.
+        """Replace the whole state by a received snapshot, and sync it. Waits for all snapshots and hashes in progress.
 
         The file is moved into the state directory. A crash at any point leaves either the old state or the new one.
 

@@ -33,7 +33,9 @@ def current_member(table: MemberTable, node: NodeId) -> rpc_pb2.Member | None:
 
 
 def has_lost_vote(table: MemberTable, node: NodeId) -> bool:
-    """Return whether this member is a learner that has replaced a voter with lost data, perhaps several times over."""
+    """Return whether this member is a learner that has replaced a voter with lost data, either directly or through a
+    chain of successors.
+    """
     member = table.member(node)
     if member is None or not member.isLearner:
         return False

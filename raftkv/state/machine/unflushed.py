@@ -13,19 +13,21 @@ from raftkv.raft.types import Entry
 from raftkv.state.machine.config import StoreLimits
 
 OPERATION_BYTES_MAX: Final = 64 << 10
-"""Upper limit for the pages that one operation changes: those from the root to one entry, in a few B-trees."""
+"""Upper limit for the size of the pages that one operation changes: the path from the root to one entry, in each of a
+few B-trees.
+"""
 
 
 class Unflushed:
-    """The log entries that were applied since the last LMDB commit, and the number of their operations. After each step
-    of a command, the caller checks `is_due`, so a commit is delayed by one step at most.
+    """The log entries that were applied since the last LMDB commit, and the number of their operations. The caller
+    checks `is_due` after each job, so a commit is delayed by one job at most.
     """
 
     def __init__(self, limits: StoreLimits, clock: Callable[[], float]) -> None:
         self._limits = limits
         self._clock = clock
         self.index_pages = 0
-        """Size of the index at the last commit (`Store.index_pages`)."""
+        """Number of index pages at the last commit (`Environment.index_pages`)."""
         self.clear()
 
     def clear(self) -> None:
@@ -36,9 +38,10 @@ class Unflushed:
         self._since: float | None = None
 
     def note_change(self, operations: int = 0, *, removals: int = 0) -> None:
-        """Count operations. Removals of compacted records have their own counter, and a commit is due when either is at
-        the limit. Both often change the same index pages, so committing them together writes much less data, and delays
-        the log less.
+        """Count operations, and removals of compacted records.
+
+        They have separate counters, and a commit is due when either reaches the limit. Operations and removals often
+        change the same index pages, so committing them together writes much less data, and delays the log less.
         """
         self._operations += operations
         self._removals += removals
@@ -60,7 +63,7 @@ class Unflushed:
         return OPERATION_BYTES_MAX * (self._operations + self._removals) + 2 * self._bytes
 
     def is_due(self) -> bool:
-        """Return whether the next commit is due, judging by the size of the changes and the time since the last one."""
+        """Return whether a commit is due, because of the number, the size or the age of the uncommitted changes."""
         if self._since is None:
             return False
         limits = self._limits

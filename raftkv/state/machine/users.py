@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 
 def load_users(store: Store) -> UserTable:
-    """Return the stored users and roles. Raises CorruptionError if the stored record of a user or role is damaged."""
+    """Return the stored users and roles. Raises CorruptionError if a record is damaged."""
     found = meta.get(store, _AUTH_KEY)
     if found is None:
         return UserTable()
@@ -75,7 +75,7 @@ def write_tokens(store: Store, tokens: Tokens) -> None:
 
 
 def delete_tokens(store: Store) -> None:
-    """Delete all tokens, because the state becomes that of another cluster."""
+    """Delete all tokens, when the state is restored as a new cluster."""
     for key, _ in meta.committed(store, _TOKEN_PREFIX):
         meta.delete(store, key)
 

@@ -1,4 +1,4 @@
-"""Records the key ranges of large deletions, so that watches of other keys need not wait until they are read.
+"""Records the key ranges of large deletions, so that watches of other keys need not wait while the deletions are read.
 
 A deletion of a million keys is one revision with a million records, which take seconds to read. All deleted keys lie
 between a first and a last key, and only watches of keys in this range can be affected.
@@ -13,8 +13,8 @@ DELETIONS_MIN: Final = 1000
 
 
 class BulkDeletion(NamedTuple):
-    """A deletion of many keys between `first` and `last`, inclusive. Within their revision, the deletions have the
-    numbers from `start` up to, but not including, `end`.
+    """A deletion of many keys between `first` and `last`, inclusive. Its changes have the sub revisions from `start` up
+    to, but not including, `end`.
     """
 
     start: int
@@ -34,7 +34,9 @@ class BulkDeletions:
         self._by_revision: dict[int, list[BulkDeletion]] = {}
 
     def add(self, first: bytes, last: bytes, *, changes: int, count: int) -> None:
-        """Record a deletion of `count` keys from `first` to `last`. With it, the current write has `changes` changes."""
+        """Record a deletion of `count` keys from `first` to `last`, if it is large. `changes` is the number of changes
+        in the current write, including this deletion.
+        """
         if count >= DELETIONS_MIN:
             self.of_write.append(BulkDeletion(changes - count, changes, first, last))
 
@@ -50,7 +52,9 @@ class BulkDeletions:
         self._by_revision.clear()
 
     def next_from(self, revision: int) -> tuple[int, list[BulkDeletion]] | None:
-        """Return the first revision from `revision` on that has large deletions, with them. Earlier ones are dropped."""
+        """Return the first revision at or after `revision` that has large deletions, and those deletions. The records
+        of earlier revisions are dropped.
+        """
         while self._by_revision:
             first = min(self._by_revision)
             if first >= revision:

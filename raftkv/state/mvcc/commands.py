@@ -73,7 +73,7 @@ def put(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> rpc_pb2.P
 
 
 def reads_previous(request: rpc_pb2.PutRequest | store_pb2.CommandColumns.Puts) -> bool:
-    """Return whether a put, or any of several, has an option. Every option needs the previous version of the key."""
+    """Return whether a put (for columns: any put) has an option. Every option needs the key's previous version."""
     return bool(request.prev_kv or request.ignore_value or request.ignore_lease)
 
 
@@ -185,7 +185,7 @@ def _leased(pieces: list[Slice]) -> Iterator[tuple[bytes, int]]:
 
 @dataclass(slots=True)
 class _Plan:
-    """The branch that a txn executes, with those of its nested txns. All are chosen before anything changes."""
+    """The branch that a txn executes, with the branches of its nested txns. All are chosen before anything changes."""
 
     succeeded: bool
     steps: list[_Step]
@@ -291,8 +291,8 @@ def _flat(plan: _Plan) -> Iterator[_Step]:
 
 
 def check_range(store: Store, request: rpc_pb2.RangeRequest, present: int) -> None:
-    """Check the revision of a range in a txn. As in etcd, a negative one does not mean the current revision here, and
-    counts as compacted if it is below the compact revision.
+    """Check the revision of a range in a txn. As in etcd, a negative revision does not mean the current revision here.
+    It counts as compacted if it is below the compact revision.
     """
     if request.revision > present:
         raise FutureRevision(FUTURE_REVISION)
@@ -318,7 +318,7 @@ def _run(store: Store, plan: _Plan, results: ResponseParts | None, work: Allowan
 def _run_step(
     store: Store, step: _Step, results: ResponseParts | None, work: Allowance, answers: Allowance
 ) -> Steps[None]:
-    """Execute one operation of a txn, and append its result to `results`, a large one in steps."""
+    """Execute one operation of a txn, and append its result to `results`. A large result is read in steps."""
     match step:
         case rpc_pb2.PutRequest():
             put = _put_in_txn(store, step, wanted=results is not None)
@@ -360,8 +360,8 @@ def _put_in_txn(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> r
     """Apply a put with options, which `_check_put` has accepted. Without `wanted`, the result lacks the previous
     version.
 
-    `validate` rejects a txn that deletes a key and then puts it with its previous value or lease, but logs of earlier
-    versions can contain one. Every member then stores an empty value or no lease.
+    `validate` rejects a txn that deletes a key and then puts it with its previous value or lease, but logs written by
+    earlier releases can contain such a txn. For that put, every member stores an empty value or no lease.
     """
     response = None
     if (request.ignore_value or request.ignore_lease) and store.latest(request.key) is None:

@@ -10,8 +10,8 @@ Each key in a slice is looked up only once in the index. Earlier slices have lef
 directly before its first version in this slice. Deleting a version moves LMDB's cursor to the next one. The values of
 the deleted versions are then deleted together.
 
-The progress differs between nodes, but results of reads and hashes do not. `raftkv.state.machine.compaction_pace`
-decides when the next slice is removed.
+Nodes make different progress, but this does not affect the results of reads and hashes.
+`raftkv.state.machine.compaction_pace` decides when the next slice is removed.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ def compact_some(store: Store, *, records: int) -> bool:
 
 
 def _walk(store: Store, end: bytes, records: int) -> tuple[dict[bytes, list[bytes]], bytes]:
-    """Return the revisions of the next records by user key, and the revision at which the slice ends: `end` if fewer
-    than `records` are left.
+    """Return the revisions of the next records, grouped by user key, and the revision at which the slice ends. That
+    revision is `end` if the slice includes all remaining records.
     """
     store.begin()
     cursor = store.revisions_cursor
@@ -71,8 +71,8 @@ def _walk(store: Store, end: bytes, records: int) -> tuple[dict[bytes, list[byte
 
 
 def _remove_superseded(store: Store, written: dict[bytes, list[bytes]]) -> None:
-    """Remove the versions of each key before its last one in this slice, and the last one if it is a tombstone.
-    Versions from the compact revision on stay.
+    """For each key, remove the versions that precede its last version in this slice. If that last version is a
+    tombstone, remove it, too. Versions at or after the compact revision stay.
     """
     kept = REVISION.pack(store.compact_revision, 0)
     removed: list[tuple[bytes, bytes]] = []

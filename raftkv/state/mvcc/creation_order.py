@@ -47,7 +47,9 @@ class Place(NamedTuple):
 
 
 class CreationOrder:
-    """The keys of one range, by create revision. A read adds them in steps, and changes meanwhile are recorded, too."""
+    """The keys of one range, by create revision. A read adds the existing keys in steps, and writes between those steps
+    are recorded, too.
+    """
 
     def __init__(self) -> None:
         self.is_complete = False

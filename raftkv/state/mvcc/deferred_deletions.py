@@ -21,12 +21,11 @@ from raftkv.state.mvcc.schema import VERSION
 Record = tuple[int, int]
 """Revision of a change, and its number within this revision."""
 Tombstones = tuple[int, Sequence[int], Sequence[bytes], bool]
-"""Some tombstones of one deletion: their revision, their numbers in it, the keys, and whether any might have a lease.
-"""
+"""Some tombstones of one deletion: (main revision, sub revisions, keys, whether any key might have a lease)."""
 
 
 class _Deletion:
-    """One deletion of many keys. That of `keys[n]` is change number `sub + n` of revision `main`."""
+    """One deletion of many keys. The tombstone of `keys[n]` is change number `sub + n` of revision `main`."""
 
     __slots__ = ("has_leases", "keys", "main", "position", "sub", "written")
 
@@ -73,7 +72,8 @@ class DeferredDeletions:
 
     def add(self, main: int, sub: int, keys: Sequence[bytes], *, has_leases: bool) -> None:
         """Record the deletion of existing keys, in ascending order, at revision `main` from change number `sub` on.
-        `has_leases` tells whether any of them has a lease, from which it is detached when its tombstone is written.
+        `has_leases` tells whether any of the keys has a lease. Such a key is detached from its lease when its tombstone
+        is written.
         """
         self._deletions.append(_Deletion(main, sub, keys, has_leases))
 

@@ -68,8 +68,8 @@ _SHORT_WRITE_TEXT = os.strerror(errno.EIO)
 """Text of the error that LMDB reports if only a part of a write succeeded, usually because the disk is full."""
 PIECE_BYTES = 1 << 18
 NO_SPACE_BYTES = 64 << 20
-"""A partial write counts as a full disk if less than this is free. The limit is above 0, because a failed commit frees
-some space again.
+"""A partial write counts as a full disk if fewer bytes than this are free. The limit is above 0, because a failed
+commit releases some of the space that it used.
 """
 _CORRUPTION = (
     lmdb.CorruptedError,
@@ -260,7 +260,9 @@ class Environment:
             return self._env.begin(write=True)
 
     def reader(self) -> Reader:
-        """Begin a read transaction on the committed state. Only for the store itself, which always finds a free slot."""
+        """Begin a read transaction on the committed state, for the store's own use. Unlike `view`, this ignores
+        `VIEWS_MAX`, which keeps slots in the reader table free for the store.
+        """
         with self._readers_changed:
             with lmdb_errors("begin a read transaction"):
                 txn = self._env.begin(buffers=False)
@@ -301,7 +303,7 @@ class Environment:
 
     @property
     def file_bytes(self) -> int:
-        """Disk space that the data file takes. It is as long as the map, but sparse."""
+        """Disk space that the data file takes. This is less than its length, because the file is sparse."""
         return (self.path / DATA_FILE).stat().st_blocks * 512
 
     @property
@@ -321,7 +323,9 @@ class Environment:
         return self.page_bytes * sum(one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"] for one in stats)
 
     def index_pages(self, txn: lmdb.Transaction[bytes]) -> int:
-        """Estimate the number of pages that operations change in random order: all except those of the values."""
+        """Estimate the number of pages that operations change in random order: those of all databases except
+        `revisions`.
+        """
         stats = [txn.stat(database) for database in self.databases if database is not self.revisions]
         return sum(max(1, stat["leaf_pages"], stat["entries"] // VERSIONS_PER_PAGE_MIN) for stat in stats)
 
@@ -355,7 +359,8 @@ class Environment:
     # --- copies and closing -------------------------------------------------------------------------------------------
 
     def copy_to(self, descriptor: int, reader: Reader) -> None:
-        """Write the state that `reader` sees to a file, without free pages: on any thread, while the store changes.
+        """Write the state that `reader` sees to a file, without free pages. Any thread may call this, even while the
+        store changes.
 
         Raises:
             CorruptionError, DiskFullError, StorageError

@@ -45,7 +45,7 @@ class Databases:
 
 
 def _databases_of(store: Store) -> Databases:
-    """Return the databases that exist now. A read transaction that has already begun cannot use a later database."""
+    """Return the databases that exist now. A read transaction cannot use a database that was created after it began."""
     environment = store.environment
     long_keys = environment.long_keys
     return Databases(environment.index, environment.revisions, None if long_keys is None else long_keys.index)

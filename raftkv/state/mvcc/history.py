@@ -1,7 +1,7 @@
 """Reads old and new changes of keys for watches, one slice at a time, in the order in which the changes were made.
 
-The database `revisions` has this order, so a read costs by the number of changes, not by the size of the store. The
-same code reads old and new changes, so a watch that catches up misses none and gets none twice.
+The database `revisions` has this order, so the cost of a read depends on the number of changes, not on the size of the
+store. The same code reads old and new changes, so a watch that catches up misses none and gets none twice.
 """
 
 from __future__ import annotations
@@ -167,8 +167,9 @@ class ChangeReader:
     def _records(
         self, store: Store, records: int, size: int, end: int | None
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-        """Return the stored records from the reader's position on, and the key of the next one, or None if it is not
-        before revision `end`. The result ends before the first unwritten tombstone (`deferred_deletions`).
+        """Return the stored records from the reader's position on, and the key of the next record. That key is None if
+        no further record precedes revision `end`. The records stop before the first unwritten tombstone
+        (`deferred_deletions`).
         """
         store.begin()
         unwritten = store.deferred_deletions.first_from(self._main)
@@ -210,7 +211,9 @@ class ChangeReader:
 
 
 def _spans(store: Store, revision: int, bulk: list[BulkDeletion], records: int) -> list[tuple[bytes, bytes]] | None:
-    """Return ranges that contain all changed keys of a revision; None if over `records` are in no large deletion."""
+    """Return ranges that contain all changed keys of a revision. Each key outside its large deletions needs a range of
+    its own. Returns None if that would take more than about `records` ranges.
+    """
     spans = [(deletion.first, deletion.last) for deletion in bulk]
     store.begin()
     cursor = store.revisions_cursor
@@ -242,7 +245,9 @@ def _change(store: Store, revision_key: bytes, stored: bytes, previous: bool, kn
 
 
 def _checked_key(store: Store, revision_key: bytes, stored: bytes) -> bytes:
-    """Return the user key of a stored value. Raises CorruptionError unless it matches its checksum in the index."""
+    """Return the user key of a stored value. Raises CorruptionError if the value does not match its checksum in the
+    index.
+    """
     if stored[:1] == tags.KV_KEY:
         key = user_key_of(stored)
         index, place = store.place_of(key)

@@ -38,7 +38,7 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
                 values.set_range(REVISION.pack(random.randint(first, last), 0))
                 stored = values.value()
                 key = user_key_of(stored)
-                # The sample contains no keys that are too long for LMDB, because these keys are in another index.
+                # Skip keys that are too long for LMDB, because they are in another index.
                 if len(key) <= KEY_BYTES_MAX:
                     index.set_key(key)
                     index.last_dup()

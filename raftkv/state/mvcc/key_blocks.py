@@ -17,7 +17,7 @@ from bisect import bisect_left, bisect_right, insort
 from typing import Final
 
 BLOCKS_MAX: Final = 16_384
-"""This many blocks take about 5 MB. At the limit, all are deleted, and later reads create new ones."""
+"""Maximum number of blocks, which take about 5 MB. At the limit, all are deleted, and later reads create new ones."""
 
 
 ANSWER_BYTES_MAX: Final = 8 << 20
@@ -101,11 +101,11 @@ class KeyBlocks:
         return end if border is None or (end is not None and end < border) else border
 
     def learn(self, start: bytes, end: bytes | None, count: int, revision: int) -> Block | None:
-        """Add a block from `start` to `end`, in which a read at `revision` has found `count` keys. None of them was
-        created or deleted later.
+        """Add a block from `start` to `end`, in which a read at `revision` has found `count` keys. No key in this range
+        may have been created or deleted since.
 
-        No cached block may begin or end inside the new one (`next_border`). If it is the beginning or the end of a
-        larger block, the rest of that is kept.
+        No cached block may begin or end inside the new one (`next_border`). If the new block is the beginning or the
+        end of a larger block, the rest of the larger block is kept.
 
         Returns:
             The cached block with the same borders, or None if there was none.
@@ -148,8 +148,8 @@ class KeyBlocks:
         keys_max: int,
         bytes_max: int = ANSWER_BYTES_MAX,
     ) -> tuple[bytes, int, bytes | None]:
-        """Return the joined cached responses of adjacent blocks from `start` on, with at most `bytes_max` bytes, unless
-        the first one is larger.
+        """Return the joined cached responses of adjacent blocks from `start` on. They have at most `bytes_max` bytes,
+        unless the first response alone is larger.
 
         Returns:
             The serialized keys, their number, which is at most `keys_max`, and the key at which the cached responses
@@ -198,8 +198,8 @@ class KeyBlocks:
                 self._merge_empty(block)
 
     def _merge_empty(self, block: Block) -> None:
-        """Merge an empty block with an empty one directly before it. Otherwise, many would remain where clients use
-        keys as a queue, deleting the first ones and appending new ones.
+        """Merge an empty block with an empty block directly before it. Otherwise, empty blocks would accumulate where
+        clients use keys as a queue, deleting the oldest keys and appending new ones.
         """
         position = bisect_left(self._starts, block.start)
         if position:

@@ -109,7 +109,7 @@ class Leases:
         return self._next_deadline_ms
 
     def next_due(self) -> Lease | None:
-        """Return the expired lease with the earliest deadline, and of several the smallest ID; or None."""
+        """Return the expired lease with the earliest deadline, or None. The smallest ID breaks a tie."""
         if not self._deadlines.first():
             return None
         deadline_ms, lease_id = DEADLINE.unpack(self._deadlines.key())
@@ -122,7 +122,7 @@ class Leases:
         return (DEADLINE.unpack(key)[1] for key in self._deadlines.iternext(keys=True, values=False))
 
     def put(self, lease: Lease) -> None:
-        """Store a lease. If the lease already exists, its deadline is changed."""
+        """Store a lease, or update the deadline of an existing one."""
         former = self.get(lease.id)
         if former == lease:
             return  # The replicated clock has not advanced since the last renewal.
@@ -191,7 +191,9 @@ class Leases:
         self._set_hash -= crc32(packed + place, salt)
 
     def detach_all(self, lease_id: int, keys: Sequence[bytes]) -> None:
-        """Detach keys, in ascending order, from a lease. If they are all of its keys, one database operation does it."""
+        """Detach keys, given in ascending order, from a lease. Detaching all its short keys takes one database
+        operation.
+        """
         packed = LEASE_ID.pack(lease_id)
         short = [key for key in keys if len(key) <= KEY_BYTES_MAX]
         if short and self._keys.set_key(packed) and self._keys.count() == len(short):

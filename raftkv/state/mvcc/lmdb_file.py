@@ -311,7 +311,9 @@ class _Walk:
             raise self._file.damaged(f"page {number} holds a key that the pages above it do not lead to")
 
     def _duplicates(self, key: bytes, data: bytes, flags: int) -> Iterator[list[Pair]]:
-        """Return the several values of a key, which LMDB stores in a small page inside its node, or in a separate tree."""
+        """Yield the values of a key that has several. LMDB stores them in a small page inside the key's node, or in a
+        separate tree.
+        """
         if not self._tree.flags & DUPLICATES:
             raise self._file.damaged(f"the node of {key!r} is of kind {flags:#x}")
         if flags == _DUPLICATES | _SUBTREE:
@@ -341,7 +343,9 @@ class _Walk:
 
 
 def _pointers(data: bytes) -> tuple[tuple[int, ...], int]:
-    """Return the positions of a page's nodes (LMDB's records), and their total size. They fill the end of the page."""
+    """Return the positions of a page's nodes (LMDB's records), and their total size. The nodes fill the end of the
+    page.
+    """
     _, _, _, lower, upper = _HEADER.unpack_from(data)
     count = lower - _HEADER_BYTES >> 1
     pointers = struct.unpack_from(f"<{count}H", data, _HEADER_BYTES)

@@ -102,8 +102,8 @@ class LongKeys:
         return user_key_of(self._values.get(self.index.found_version()[:REVISION_BYTES], b""))
 
     def _next(self, start: bytes, end: bytes | None, *, is_after: bool) -> bytes | None:
-        """Return the first long key from `start` on, or after it with `is_after`. If it is at or after `end`, the
-        result might be None.
+        """Return the first long key at or after `start`, or strictly after it with `is_after`. If that key is at or
+        after `end`, None might be returned instead.
         """
         way = list(_pieces(start)) or [(_ROOT, b"", True)]
         for depth in reversed(range(len(way))):
@@ -123,8 +123,8 @@ class LongKeys:
         return None
 
     def _first(self, before: bytes, end: bytes | None) -> bytes | None:
-        """Return the first long key with the prefix `before`; there must be one. If the prefix shows that it is at or
-        after `end`, return None, because reading a whole long key takes up to 20 ms.
+        """Return the first long key with the prefix `before`; there must be one. If the prefix is at or after `end`,
+        return None without reading the key, which can take up to 20 ms.
         """
         if end is not None and before >= end:
             return None
@@ -157,7 +157,6 @@ class LongKeys:
 
 
 def digest_of(key: bytes) -> bytes:
-    """Return the digest of a long key."""
     return sha256(key).digest()
 
 

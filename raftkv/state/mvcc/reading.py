@@ -68,9 +68,9 @@ def read_range_slices(
     `slice_keys` keys or a megabyte.
 
     Between two pieces, the caller may write, commit, or compact. The revision is fixed by this call, and compaction
-    keeps its records until the iterator ends or is closed. `looked` gets each slice of keys, so that the caller can
-    limit the work. Cached parts are joined up to `joined_bytes_max` bytes. `present` replaces the store's current
-    revision by an earlier one, which the caller must pin (`Store.pinned`).
+    keeps its records until the iterator ends or is closed. `looked` is called with each slice of keys, so that the
+    caller can limit the work. Cached parts are joined up to `joined_bytes_max` bytes. `present` is an earlier revision
+    to treat as the current one; the caller must pin it (`Store.pinned`).
 
     Raises:
         Compacted, FutureRevision: raised by the call. The iterator only raises Compacted, if a snapshot has replaced

@@ -35,7 +35,8 @@ class Slice(NamedTuple):
     Attributes:
         keys: the keys that exist at the revision of the read, in ascending order.
         versions: the version of each of these keys that the read sees, packed as `VERSION`.
-        unseen: the other keys, without deleted keys that are compacted, which other members might have removed already.
+        unseen: the keys that do not exist at that revision. Keys whose deletion is compacted are left out, because
+            other members might have removed them already.
         looked_at: number of keys that were read, including keys that only this member still has.
         is_current: whether none of these keys was written after the revision of the read.
     """
@@ -66,7 +67,7 @@ def select_slices(
     store: Store, key: bytes, range_end: bytes, revision: int, slice_keys: int, looked: Looked = None
 ) -> Iterator[Slice]:
     """Yield the keys of a range at a revision, in slices of at most `slice_keys`, between which the store may change.
-    `looked` gets each slice, so that the caller can limit the work.
+    `looked` is called with each slice, so that the caller can limit the work.
     """
     if not range_end:
         packed = store.version_at(key, revision)
@@ -142,8 +143,8 @@ def _short_keys(
 def _long_keys(
     store: Store, start: bytes, end: bytes | None, keys: int, next_start: bytes | None
 ) -> tuple[list[Found], bytes | None]:
-    """Return the long keys with their latest versions, and the start of the next slice: `next_start`, or after the last
-    returned key if there are more than `keys`.
+    """Return up to `keys` long keys with their latest versions, and the start of the next slice. If more long keys
+    remain, the next slice starts after the last returned key, and otherwise at `next_start`.
     """
     assert store.long_keys is not None, "the store has no long keys"
     latest: list[Found] = []
@@ -158,7 +159,7 @@ def _long_keys(
 
 
 def _has_tombstone(versions: list[bytes]) -> bool:
-    """Return whether any index entry might be a tombstone, in one operation, which is much faster than unpacking each."""
+    """Return whether any index entry might be a tombstone. One search is much faster than unpacking each entry."""
     return _NO_COUNT in memoryview(b"".join(versions)).cast("I")[_COUNT_WORD::_VERSION_WORDS].tobytes()
 
 

@@ -46,7 +46,7 @@ from raftkv.state.mvcc.schema import (
 from raftkv.state.mvcc.steps import T
 
 DELETIONS_AT_A_TIME = 1000
-"""If many tombstones must be written, this number of them is written at a time, which takes about 3 ms."""
+"""Number of tombstones that are written at a time, which takes about 3 ms."""
 DEFERRED_KEYS_MIN = 2_000
 """A deletion of at least this many keys takes effect at once, but its tombstones are written later, in slices."""
 
@@ -133,8 +133,8 @@ class Store:
         """Deletions of the current write that do not count in `records_written` yet, because they are deferred."""
         self._set_hash = 0
         self._pins: dict[object, int] = {}
-        """Revisions of reads in progress, whose records compaction keeps. Each change is a single atomic operation,
-        because an abandoned read might end on any thread.
+        """Revisions of reads in progress, whose records compaction keeps. Each update of this dictionary is a single
+        atomic operation, because an abandoned read might end on any thread.
         """
         self.history_reader: HistoryReader | None = None
         """Compaction keeps all changes that this reader has not read yet."""
@@ -197,7 +197,9 @@ class Store:
         return 0 < len(key) <= KEY_BYTES_MAX or (len(key) > KEY_BYTES_MAX and self._takes_long_keys)
 
     def _make_place_for_long_keys(self) -> None:
-        """Create the databases for long keys, only at the first such key, because older versions do not support them."""
+        """Create the databases for long keys. This waits for the first long key, because older releases cannot open
+        them.
+        """
         self.environment.create_long_keys(self.txn)
         self.long_keys = LongKeys(self.txn, self.environment)
         self._leases.begin(self.txn, self.environment, self.long_keys)
@@ -274,7 +276,7 @@ class Store:
         )
         self.revision, self.compact_revision = counters[0], counters[1]
         self.removed_through = (counters[2], counters[3])
-        self.kept_at = counters[2]  # The value of `kept_at` is an estimate, because `kept_at` is not stored.
+        self.kept_at = counters[2]  # An estimate, because `kept_at` is not stored.
         self._set_hash = counters[4]
         self._leases.load(counters[5], counters[6])
         self.bulk_deletions.clear()
@@ -516,7 +518,7 @@ class Store:
 
     @property
     def known_leases(self) -> Container[int]:
-        """IDs of some of the existing leases. They can be read without a transaction, and so during a commit."""
+        """A cache of IDs of existing leases. Reading it needs no transaction, so it is available during a commit."""
         return self._leases.known
 
     @property
@@ -525,7 +527,9 @@ class Store:
         return self.long_keys
 
     def place_of(self, key: bytes) -> tuple[VersionIndex, bytes]:
-        """Return the index with the versions of a key, and its name there: the key itself, or a long key's digest."""
+        """Return the index that has the versions of a key, and the key to look up there: `key`, or its digest if it is
+        long.
+        """
         if len(key) <= KEY_BYTES_MAX:
             return self._index, key
         return self._long.index, digest_of(key)
@@ -537,7 +541,7 @@ class Store:
     def forget(self, removed: list[tuple[bytes, bytes]]) -> None:
         """Delete the values of versions that were removed from the index, given as (key, version).
 
-        Only `compaction` may call this, because only it knows that no read needs them.
+        Only `compaction` may call this, after it has checked that no read needs these versions.
         """
         remove_value, revisions = self.txn.delete, self.environment.revisions
         hashes = 0
@@ -581,7 +585,7 @@ class Store:
         self.dirty = True
 
     def add_history(self, change: KeyValue, sub: int) -> int:
-        """Store a change that another store has made, with its revisions and its version, which is 0 for a deletion.
+        """Store a change from another store, keeping its revisions and its `version`, which is 0 for a deletion.
         Returns the key's former lease.
 
         Changes must come in order, before any read. The caller sets `revision` at the end.
@@ -616,8 +620,8 @@ class Store:
 
     @property
     def read_revision(self) -> int:
-        """The revision at which a read sees all changes so far. Within a write, this is its new revision, but between
-        two of its steps, the one before.
+        """The revision at which a read sees all changes so far. Within a write, this is the write's new revision. While
+        the write is paused between two steps, it is the revision before the write.
         """
         return self.revision + 1 if self._changes and not self._is_interrupted else self.revision
 
@@ -700,7 +704,7 @@ class Store:
             if size >= bytes_max:
                 break
         sums = array("I", map(crc32, found))
-        sums.byteswap()  # The byte order must be reversed, because raftkv only runs on little-endian hosts.
+        sums.byteswap()  # Stored checksums are big-endian, and nodes run only on little-endian hosts.
         words = memoryview(b"".join(versions[: len(found)])).cast("I")
         if sums.tobytes() != words[_CHECKSUM_WORD::_VERSION_WORDS].tobytes():
             # `value` raises an error that names the damaged revision.

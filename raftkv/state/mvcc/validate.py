@@ -1,5 +1,5 @@
 """etcd's checks of a request that do not depend on the stored data, in the same order and with the same error texts.
-They run before those that do, which are in `commands`.
+They run before the checks in `commands`, which need the stored data.
 
 Source: etcd 3.4 etcdserver/api/v3rpc/key.go.
 """
@@ -26,8 +26,8 @@ MAX_TXN_OPS = 128
 """etcd's default of --max-txn-ops."""
 
 TXN_NESTING_MAX = 32
-"""Protobuf parses at most 100 levels of nesting. Each nested txn adds two, and the log entry or response around it adds
-more, so the limit also rejects some txns that could be parsed by themselves.
+"""Maximum nesting depth of a txn. Protobuf parses at most 100 levels, and each nested txn adds two. The log entry or
+response around the txn adds more, so this limit also rejects some txns that could be parsed by themselves.
 """
 NESTED_TOO_DEEPLY = "etcdserver: txn is nested too deeply"
 
@@ -73,8 +73,8 @@ def check_delete_range(request: rpc_pb2.DeleteRangeRequest) -> None:
 def check_txn(request: rpc_pb2.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> None:
     """Check a txn with everything nested in it, as etcd does.
 
-    Each of the lists `compare`, `success` and `failure` may have `max_txn_ops` entries; in a nested txn, fewer by the
-    length of the outer txn's longest list. The total size of all nested txns is limited, too.
+    Each of the lists `compare`, `success` and `failure` may have `max_txn_ops` entries. For a nested txn, this limit is
+    reduced by the length of the outer txn's longest list. The total size of all nested txns is limited, too.
 
     Raises:
         InvalidArgument: for example, a key is put twice, or put and deleted, on one path through the txn.
@@ -123,7 +123,7 @@ class _TxnCheck:
         self._left = left
 
     def check(self, txn: rpc_pb2.TxnRequest, max_txn_ops: int, nesting: int = 0) -> tuple[_Branch, _Branch]:
-        """Check a txn with all nested ones. Return its changes if its comparisons succeed, and those if they fail."""
+        """Check a txn with all nested txns, and return the changes of its `success` and `failure` branches."""
         counts = len(txn.compare), len(txn.success), len(txn.failure)
         self._left -= sum(counts)
         if nesting > TXN_NESTING_MAX:

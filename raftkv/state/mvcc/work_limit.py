@@ -37,8 +37,8 @@ COMPARED_BYTES_MAX = 2 << 30
 
 ANSWER_KEYS_MIN = 1000
 ANSWER_BYTES_MIN = 64 * 1024
-"""Each response may have this many keys and bytes, even if earlier commands of the log entry have reached the limit,
-because other callers might have sent those.
+"""Each response may have this many keys and bytes, even if earlier commands of the log entry have used up the limit,
+because those commands might come from other clients.
 """
 
 STEP_KEYS = 1000
@@ -79,7 +79,9 @@ class Allowance:
             self._break_at = self._keys - STEP_KEYS, self._bytes - STEP_BYTES
 
     def is_break_due(self) -> bool:
-        """Return whether other work may run now, because enough keys or bytes were processed since the last break."""
+        """Return whether enough keys or bytes were processed to allow a break. If so, start counting for the next
+        break.
+        """
         keys, size = self._break_at
         if self._keys > keys and self._bytes > size:
             return False
@@ -121,7 +123,8 @@ class Allowance:
 
     def check_deletions(self, store: Store, ranges: Sequence[rpc_pb2.DeleteRangeRequest]) -> Iterator[None]:
         """Check, in steps, that the deletions of a txn do not process too many keys. A single deletion may delete any
-        number. For several, the total is limited, because each also reads the keys that earlier ones have deleted.
+        number. For several deletions, the total is limited, because each also reads the keys that earlier ones have
+        deleted.
 
         Raises:
             InvalidArgument: the ranges of the deletions contain too many keys. The txn was not applied.
@@ -193,7 +196,9 @@ class Allowance:
 
 
 class FormerAllowance(Allowance):
-    """The rules of cluster versions below `EQUAL_WORK`: compacted keys that are still on disk count, deletions do not."""
+    """The rules for cluster versions below `EQUAL_WORK`. Compacted keys that are still on disk count as work, and
+    deletions do not.
+    """
 
     def check_left(self) -> None:
         pass

@@ -20,7 +20,8 @@ class Delivery:
     """Delivers the changes of one revision after the other to a group of watchers.
 
     A revision can have any number of changes, and a key any number of watchers, so the delivery works in small steps.
-    Between them, a watcher can leave the group. It may join only if it does not need the revision in delivery.
+    Between two steps, a watcher can leave the group. A watcher may join only if it does not need the revision that is
+    being delivered.
 
     Args:
         park: called with a watcher whose stream has a full outbox, and the revision at which the watcher must continue.
@@ -43,8 +44,8 @@ class Delivery:
         self._look_at = self._limits.events_gathered
 
     def gather(self, group: WatcherGroup, changes: Iterable[Change], *, has_previous: bool) -> Pieces:
-        """Collect the events for each watcher whose keys have changed. All changes must have the same revision, which
-        can continue in the next call.
+        """Collect the events for each watcher whose keys have changed. All changes must have the same revision. More
+        changes of that revision can follow in the next call.
 
         If a watcher's events do not fit into its outbox, its delivery stops early. Collected events therefore take at
         most about twice the memory of all outboxes together.

@@ -51,8 +51,8 @@ class Hub:
         wants_previous: whether a watcher needs previous values, so that they must be read together with new changes.
 
     Invariant: each watcher is in exactly one place: in the live group, in a cohort that waits to read the history, in
-    the group that is reading it, or among the parked watchers of its outbox. When a watcher joins the live group, it
-    needs no revision of which the group has already received changes.
+    the group that is reading it, or among the parked watchers of its outbox. A watcher joins the live group only if its
+    next revision is after all revisions whose delivery to that group has begun.
     """
 
     def __init__(self, limits: WatchLimits, header: responses.Header) -> None:
@@ -76,7 +76,9 @@ class Hub:
         self._other_work = Work()
         self._progress_due: dict[Outbox, None] = {}
         self._compaction_due = 0
-        """The compact revision, if idle watchers must still be told about it, after all earlier changes; else 0."""
+        """The compact revision, while the progress responses that follow a compaction are still due; else 0. They are
+        sent when `frontier` reaches this revision.
+        """
         self._count_by_client: Counter[str] = Counter()
         self.watch_count = 0
 
@@ -134,7 +136,7 @@ class Hub:
             outbox.put(responses.canceled(self._header(self.frontier), watch_id))
 
     def end(self, watcher: Watcher, reason: str) -> None:
-        """End a watch whose client has lost the permission to read its keys. It gets the reason, and no more events."""
+        """End a watch whose client has lost the permission to read its keys. It gets `reason` and no more events."""
         watcher.puts = watcher.deletes = False
         self._other_work.add(self._end(watcher, reason))
 
@@ -150,8 +152,8 @@ class Hub:
         store's current one.
 
         If a watch begins after `revision`, the response waits until it has begun. Clients apply a progress response to
-        all watches of the stream, and continue each after its revision when they reconnect. A revision before the start
-        of a watch would give them events that they have not requested.
+        all watches of the stream, and resume each watch after the response's revision when they reconnect. If that
+        revision were before the start of a watch, they would get events that they have not requested.
         """
         if not outbox.watchers:
             outbox.put(responses.progress(self._header(revision), responses.PROGRESS_ID))
@@ -161,12 +163,14 @@ class Hub:
         self._tell_progress()
 
     def notify_progress(self) -> None:
-        """Send a progress response to each live watch that wants them, and has received nothing since the last call."""
+        """Send a progress response to each live watch that has requested them and has been idle since the last call."""
         self._live_work.add(self._notify(are_quiet=True))
 
     def _notify(self, *, are_quiet: bool) -> Pieces:
-        """Send a progress response to the live watches that want them; with `are_quiet`, only to those that have
-        received nothing since the last call. This must happen between the deliveries of two revisions.
+        """Send a progress response to the live watches that have requested them.
+
+        With `are_quiet`, only watches that have received nothing since the last such call get one. This must run
+        between the deliveries of two revisions.
         """
         for watcher in [watcher for watcher in self._live if watcher.progress]:
             is_there = watcher.group is self._live and watcher.next_revision <= self.frontier + 1
@@ -179,8 +183,8 @@ class Hub:
     def compacted(self, revision: int) -> None:
         """Record that a compaction has removed the history before `revision`.
 
-        Each idle watch that wants progress responses gets one. Otherwise, its client might only know a compacted
-        revision, and could not continue at another server.
+        Each live watch that has requested progress responses gets one. Otherwise, the last revision that an idle client
+        has received might be compacted, and the client could not resume its watch at another server.
         """
         self._compaction_due = revision
         self._tell_compaction()
@@ -248,7 +252,7 @@ class Hub:
 
     def _part(self, passed: PassedRevision) -> Pieces:
         """Handle a revision with very many deletions. Live watchers whose keys might be affected move to a separate
-        group, which reads it from the history. The others skip it.
+        group, which reads this revision from the history. The other watchers skip it.
         """
         group = WatcherGroup()
         for number, watcher in enumerate(list(self._live)):
@@ -327,8 +331,9 @@ class Hub:
         yield from self._wait_for_turn(run)
 
     def _pick_up(self, run: _Run, ahead: list[int], revision: int) -> Pieces:
-        """Add the cohorts that wait at revisions which a reading group has reached to that group. `ahead` contains the
-        later revisions at which cohorts wait, with the highest first.
+        """Merge the cohorts that wait at or before `revision` into the group of `run`, which has reached that revision.
+
+        `ahead` lists the revisions of the cohorts that are still ahead of the run, with the highest first.
         """
         while ahead and ahead[-1] <= revision:
             group = self._cohorts.pop(ahead.pop(), None)
@@ -349,8 +354,8 @@ class Hub:
             self._turns.append(run.revision)
 
     def _cancel_compacted(self, run: _Run, found: ChangeSlice) -> Pieces:
-        """End the watches of a group whose next history was removed, even in part, except for those that have asked to
-        start exactly at the compact revision.
+        """End the watches of a group because compaction has removed some or all of the changes that it needs next.
+        Watches that have asked to start exactly at the compact revision continue.
         """
         for watcher in list(run.group):
             is_told = watcher.tolerated_revision == run.revision == found.compact_revision and not run.reader.is_live
@@ -408,7 +413,7 @@ class Hub:
         watcher.outbox.parked[watcher] = None
 
     def _read_again(self, watcher: Watcher, revision: int) -> None:
-        """Let a watcher read `revision` again. It needs previous values, but its group had read it without them."""
+        """Let a watcher read `revision` again, because it needs previous values, which were not read for its group."""
         self._leave(watcher, revision)
         self._place_behind(watcher)
 

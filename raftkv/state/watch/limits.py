@@ -9,9 +9,9 @@ from dataclasses import dataclass
 class WatchLimits:
     """Limits for the memory and the time that the watches of a node use. Sizes are in bytes.
 
-    Each call of `Hub.step` delivers at most `deliveries_per_step` revisions, counted once per watcher, each in some
-    microseconds. After collecting `events_gathered` events of one revision, the hub checks whether they still fit into
-    the outboxes.
+    `deliveries_per_step` limits each kind of work in one call of `Hub.step`. A delivery is one revision for one
+    watcher, and takes a few microseconds. After collecting `events_gathered` events of one revision, the hub checks
+    whether they still fit into the outboxes.
     """
 
     watches_per_connection: int = 20_000

@@ -29,7 +29,7 @@ class Budget:
 
 class _Events:
     """A waiting response with events. Later events can be added to it, unless a response without events was queued
-    after it. `barrier` is the number of those that were queued before it.
+    after it. To detect that, `barrier` counts the responses without events that were queued before it.
     """
 
     __slots__ = ("barrier", "events", "revision", "size", "watcher")
@@ -193,7 +193,9 @@ class Outbox:
 
 
 def surely_refused(wanted: Mapping[Watcher, Sequence[bytes]]) -> list[Watcher]:
-    """Return the watchers whose events certainly do not fit into their outbox, which those of one stream share."""
+    """Return the watchers whose events certainly do not fit into their outbox. Watchers of one stream share an outbox,
+    so their events add up.
+    """
     refused: list[Watcher] = []
     before: dict[Outbox, int] = {}
     for watcher, events in wanted.items():

@@ -20,7 +20,7 @@ _TYPE_DELETE = b"\x08\x01"  # Event.type
 
 
 def event_of(change: Change, *, previous: bool) -> bytes:
-    """Return one encoded `WatchResponse.events` field, with the previous value, if any, if `previous` is set."""
+    """Return one encoded `WatchResponse.events` field. With `previous`, it includes any previous value."""
     parts = [b"" if change.is_put else _TYPE_DELETE, tags.EVENT_KV, varint(len(change.stored)), change.stored]
     if previous and change.previous is not None:
         parts += (tags.EVENT_PREVIOUS, varint(len(change.previous)), change.previous)
@@ -58,8 +58,10 @@ def progress(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:
 def with_events(
     header: rpc_pb2.ResponseHeader, watch_id: int, events: Sequence[bytes], *, fragment_bytes: int = 0
 ) -> Iterator[bytes | list[bytes]]:
-    """Yield the serialized response with these events; a large one as a list of parts. Above `fragment_bytes`, yield
-    several responses, all but the last marked as fragments.
+    """Yield the serialized response with these events. A large response is a list of parts.
+
+    If `fragment_bytes` is not 0, a response that reaches this size is split into several responses. All but the last
+    are marked as fragments.
     """
     head = rpc_pb2.WatchResponse(header=header, watch_id=watch_id).SerializeToString()
     if not fragment_bytes or len(events) < 2 or len(head) + sum(map(len, events)) < fragment_bytes:

@@ -16,13 +16,13 @@ NO_END = b"\0"
 """Value of `range_end` in a request for a range without an upper bound."""
 
 BYTES_COUNTED = 1024
-"""For every this many bytes of its keys, a watch counts as one more towards the limit on watches. Otherwise, a few
+"""A watch counts once more towards the limit on watches for each multiple of this size in its keys. Otherwise, a few
 watches of very long keys could use much memory.
 """
 
 
 class _BehindEverything(bytes):
-    """Stands for the end of a range without an upper bound, which is larger than any key, and only equal to itself."""
+    """The end of a range without an upper bound. It compares greater than any key, and equal only to itself."""
 
     __slots__ = ()
 
@@ -54,7 +54,7 @@ class Watcher:
     """A watch of one stream.
 
     Attributes:
-        count: number of watches as which this watch counts; more than 1 if its keys are long.
+        count: weight of this watch towards the limit on watches; more than 1 if its keys are long.
         watch_id: ID of the watch, which is unique within the stream.
         key: the watched key, or the first key of the watched range.
         end: exclusive end of the watched range; None for a single key.
@@ -120,5 +120,5 @@ def watched_range(request: rpc_pb2.WatchCreateRequest) -> tuple[bytes, bytes | N
 
 
 def is_empty(key: bytes, end: bytes | None) -> bool:
-    """Return whether a range cannot contain any key. As in etcd, the server refuses a request to watch an empty range."""
+    """Return whether a range cannot contain any key. As in etcd, such a range cannot be watched."""
     return end is not None and end != BEHIND_EVERYTHING and key >= end
