@@ -144,7 +144,7 @@ def test_make_mirror_can_add_a_prefix(etcd_pair: tuple[Etcd, Etcd]) -> None:
 
 def test_make_mirror_ends_when_its_output_is_closed(etcd_pair: tuple[Etcd, Etcd]) -> None:
     source, destination = etcd_pair
-    impatient = "from raftkv.cli import main, mirror; mirror.REPORT_S = 0.01; main()"
+    impatient = "from raftkv.cli import main; from raftkv.cli.etcdctl import mirror; mirror.REPORT_S = 0.01; main()"
     read_end, write_end = os.pipe()
     os.close(read_end)
 
