@@ -253,6 +253,9 @@ class Channel:
                 return False
             if received is not None:
                 self._take(received)
+                # A stopping server waits for the reply to its last ping. The next exchange reports a broken connection.
+                with suppress(OSError):
+                    self._send()
                 return self._is_open
             now = time.monotonic()
             if deadline is not None and now >= deadline:
