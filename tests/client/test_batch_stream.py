@@ -336,6 +336,18 @@ async def test_a_server_can_report_the_outcome_of_unanswered_batches(outcome: st
     assert failure == Failure(Code.UNAVAILABLE, "server stopped", expected)
 
 
+async def test_unanswered_batches_are_unknown_if_a_proxy_refuses_the_running_stream() -> None:
+    async def credentials_expire(requests: AsyncIterator[bytes], context: Any) -> None:
+        await take(context)
+        async for _ in requests:
+            await context.abort(grpc.StatusCode.UNAUTHENTICATED, "expired")
+
+    async with stream_to(credentials_expire) as stream:
+        failure = await failure_of(stream.call(b"", 30.0))
+
+    assert (failure.code, failure.outcome) == (Code.UNAUTHENTICATED, Outcome.UNKNOWN)
+
+
 async def test_unanswered_batches_are_unknown_if_the_server_gives_no_outcome() -> None:
     async def returns(requests: AsyncIterator[bytes], context: Any) -> None:
         await take(context)

@@ -171,7 +171,11 @@ class BatchStream:
             self._send()
 
     def _hear_end(self, end: End) -> None:
-        self._end(_ENDED if end.code is Code.OK else failure_of(end))
+        failure = _ENDED if end.code is Code.OK else failure_of(end)
+        if self._is_taken and not end.declared:
+            # A proxy can end a running stream with a status that would refuse a unary call before it has any effect.
+            failure = replace(failure, outcome=Outcome.UNKNOWN)
+        self._end(failure)
 
     def _end(self, failure: Failure) -> None:
         if not self._is_open:
