@@ -51,9 +51,8 @@ def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
         trouble = _trouble(target, settings, caller.token)
         if not trouble:
             return None
-        caller.call(
-            paths.NODE_REPORT
-        )  # If this fails too, the node has gone in the meantime, and grpcio is not at fault.
+        # If this fails too, the node has gone in the meantime, and grpcio is not at fault.
+        caller.call(paths.NODE_REPORT)
         return Finding(
             check="grpcio",
             what=f"{endpoint} answers raftkv, but not grpcio: {trouble}",
@@ -70,9 +69,12 @@ def _trouble(target: Target, settings: Settings, token: str) -> str:
 
     address = f"unix:{target.path}" if target.path else f"dns:///{target.authority}"
     if target.is_secure:
-        files = (settings.cacert or _system_cas(), settings.key, settings.cert)
-        credentials = grpc.ssl_channel_credentials(*(Path(file).read_bytes() if file else None for file in files))
-        channel = grpc.secure_channel(address, credentials, _OPTIONS)
+        cas, key, cert = (
+            Path(file).read_bytes() if file else None for file in (settings.cacert, settings.key, settings.cert)
+        )
+        credentials = grpc.ssl_channel_credentials(cas or _system_cas(), key, cert)
+        # For a Unix socket, grpcio would otherwise expect its path in the certificate.
+        channel = grpc.secure_channel(address, credentials, (*_OPTIONS, ("grpc.default_authority", target.authority)))
     else:
         channel = grpc.insecure_channel(address, _OPTIONS)
     with channel:
@@ -84,6 +86,12 @@ def _trouble(target: Target, settings: Settings, token: str) -> str:
     return ""
 
 
-def _system_cas() -> str | None:
-    """Return the file with the CAs that raftkv trusts without --cacert. By itself, grpcio would use a list of its own."""
-    return os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or ssl.get_default_verify_paths().cafile
+def _system_cas() -> bytes | None:
+    """Return the CAs that raftkv trusts without --cacert. By itself, grpcio would use a list of its own."""
+    if os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"):
+        return None  # Both raftkv and grpcio trust only this file.
+    places = ssl.get_default_verify_paths()
+    # OpenSSL finds the certificates in a directory by names such as 5ed36f99.0.
+    hashed = Path(places.capath).glob("????????.[0-9]") if places.capath else ()
+    files = [*([Path(places.cafile)] if places.cafile else ()), *hashed]
+    return b"\n".join(file.read_bytes() for file in files if file.is_file() and os.access(file, os.R_OK)) or None

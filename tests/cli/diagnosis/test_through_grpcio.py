@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import ssl
+import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing, suppress
@@ -77,6 +79,20 @@ async def test_doctor_finds_a_proxy_that_grpcio_cannot_use(raftkv: Command, node
 async def test_grpcio_uses_the_certificates_of_doctor(raftkv: Command, node: str, files: CertificateFiles) -> None:
     async with tls_proxy(node, files, ["h2"]) as url:
         outcome = await doctor(raftkv, url, files)
+
+    assert (of_grpcio(outcome), outcome.err) == ([], b"")
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
+async def test_grpcio_trusts_the_systems_directory_of_cas(raftkv, node, files, tmp_path, monkeypatch):
+    (tmp_path / "trusted").mkdir()
+    shutil.copy(files.ca, tmp_path / "trusted/ca.pem")
+    await asyncio.to_thread(subprocess.run, ["openssl", "rehash", tmp_path / "trusted"], check=True)
+    monkeypatch.delenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", raising=False)
+    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "trusted"))
+
+    async with tls_proxy(node, files, ["h2"]) as url:
+        outcome = await doctor(raftkv, url, files, "--cacert=")
 
     assert (of_grpcio(outcome), outcome.err) == ([], b"")
 
