@@ -63,7 +63,7 @@ def cluster_size(settings: Settings, arguments: tuple[str, ...], replace_after_s
 def described(voters: int, replace_after_s: float) -> str:
     """Describe in one line how many members vote, and when a spare member replaces a voter."""
     if not voters:
-        return "no number of voters is kept: a member votes when it joins, or when it is promoted"
+        return "the number of voters is not set: a member votes when it joins, or when it is promoted"
     kept = f"{voters} {'member votes' if voters == 1 else 'members vote'}, all others are spares"
     if not replace_after_s:
         return f"{kept}; lost voters are not replaced"

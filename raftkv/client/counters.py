@@ -61,7 +61,7 @@ class Increment:
         """
         is_told = bool(self.sent_until) and self.sent_until - self.until < SAME_TIME_S
         if not self.counted.done() and not is_told:
-            self.counted.set_exception(too_late("earlier increments of this key had no answer yet", self.outcome))
+            self.counted.set_exception(too_late("earlier increments of this key were still pending", self.outcome))
 
 
 class Counters:
@@ -151,7 +151,7 @@ class Counters:
                     raise
                 continue
             found = done.responses[-1]
-            assert isinstance(found, RangeResult), "a get is answered by what it found"
+            assert isinstance(found, RangeResult), "a get must return a RangeResult"
             known = found.first
             if done.succeeded:
                 self._known[key] = known  # Not after a conflict: the value might not be a number.

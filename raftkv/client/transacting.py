@@ -191,7 +191,8 @@ class _Transaction:
             self._turn = await self._sender.run(take, is_repeatable=True)
         except TimeoutError:
             raise DeadlineExceeded(
-                "the deadline passed: other callers change these keys", outcome=Outcome.NOT_APPLIED
+                "the deadline passed: this client's other transactions were still using these keys",
+                outcome=Outcome.NOT_APPLIED,
             ) from None
 
     async def end(self) -> None:
@@ -295,7 +296,7 @@ def _counted(done: TxnResult, numbers: dict[int, int]) -> TxnResult:
 def _items(done: TxnResult) -> list[KeyValue | None]:
     """Return the keys that a transaction has read."""
     found = [response.first for response in done.responses if isinstance(response, RangeResult)]
-    assert len(found) == len(done.responses), "each get is answered by what it found"
+    assert len(found) == len(done.responses), "every get must return a range result"
     return found
 
 

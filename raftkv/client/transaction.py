@@ -60,7 +60,7 @@ class Operand:
         self._field = field
 
     def __repr__(self) -> str:
-        return f"<raftkv {self._field} of the key {self._key!r}: compare it, for a condition>"
+        return f"<raftkv {self._field} of the key {self._key!r}: compare it to build a condition>"
 
     def __eq__(self, other: object) -> Condition:  # type: ignore[override]
         return self._compared(rpc_pb2.Compare.EQUAL, other)
@@ -233,7 +233,7 @@ class TxnBuilder:
     def __repr__(self) -> str:
         request = self.request
         sizes = f"{len(request.compare)} conditions, {len(request.success)} operations, else {len(request.failure)}"
-        return f"<raftkv transaction: {sizes}; commit() does it>"
+        return f"<raftkv transaction: {sizes}; commit() executes it>"
 
     def when(self, *conditions: Condition) -> Self:
         """Add conditions. If all conditions hold, or there are none, the operations of `then` are applied."""

@@ -45,7 +45,7 @@ def own_url(urls: Sequence[str]) -> str:
     """
     own = [url for url in urls if is_this_host(host_of(url))]
     if len(own) > 1:
-        raise ConfigError(f"join: {', '.join(own)} all lead to this host; say with address= which one is this member's")
+        raise ConfigError(f"join: {', '.join(own)} all lead to this host; set address= to this member's URL")
     return own[0] if own else ""
 
 
@@ -167,7 +167,7 @@ async def check_address(
         problem = "another member responds" if has_other else str(found)
         waits_for(f"checks its address {url}: {problem}")
     if is_listed and not has_other:
-        log.warning("address: %s is no address of this host, and cannot be called from here: %s", url, problem)
+        log.warning("address: %s is not an address of this host, and is unreachable from here: %s", url, problem)
         return
     raise ConfigError(
         f"address: {url} does not lead to this host ({problem}); allowed: an address of this host, or the entry of join "

@@ -325,7 +325,7 @@ async def test_migrate_continues_after_a_compaction_of_the_source(source: Etcd, 
 
         versions = [item.version async for item in there.range(prefix="cut/")]
     assert versions == [1] * 500
-    assert told == ["the revision that was read has been compacted: going through the keys again"]
+    assert told == ["the revision that was read has been compacted: reading the keys again"]
 
 
 def batch(revision: int, *keys: bytes) -> WatchBatch:

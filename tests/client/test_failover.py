@@ -346,7 +346,7 @@ async def test_a_timeout_does_not_name_the_error_of_another_call(store: FakeStor
         first = asyncio.create_task(kv.put("first", "v"))
         await eventually(lambda: len(store.batches) == 2)
 
-        with pytest.raises(raftkv.DeadlineExceeded, match="calls before it had no answer yet"):
+        with pytest.raises(raftkv.DeadlineExceeded, match="earlier calls were still waiting for a response"):
             await kv.put("second", "v", timeout=0.1)
 
         store.gate.set()

@@ -34,7 +34,7 @@ async def test_calls_respect_the_servers_limit_of_streams(new_store: NewStore, l
 
 async def test_a_server_that_allows_no_streams_is_an_error(store: FakeStore) -> None:
     async with limited(store.address, 0) as proxy, raftkv.aio.connect(proxy.address, timeout=0.5) as kv:
-        with pytest.raises(raftkv.DeadlineExceeded, match="takes no more calls"):
+        with pytest.raises(raftkv.DeadlineExceeded, match="limit of concurrent calls"):
             await kv.put("k", "v")
 
     assert proxy.opened == 0

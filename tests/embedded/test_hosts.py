@@ -136,7 +136,7 @@ def test_a_port_in_use_is_named(tmp_path: Path) -> None:
 
 
 def test_several_entries_that_lead_to_this_host_need_an_address(tmp_path: Path) -> None:
-    with pytest.raises(raftkv.MemberStartError, match="all lead to this host; say with address= which one"):
+    with pytest.raises(raftkv.MemberStartError, match="all lead to this host; set address= to"):
         raftkv.member(tmp_path / "member", join="127.0.0.2,127.0.0.3")
 
 

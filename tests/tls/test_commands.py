@@ -58,8 +58,8 @@ def test_txn_from_stdin_works_over_tls(site: Site) -> None:
 
 
 REFUSED = [
-    ("member replace nobody", "is no member"),
-    ("move-leader --to nobody", "is no member"),
+    ("member replace nobody", "is not a member"),
+    ("move-leader --to nobody", "is not a member"),
     ("member promote 1", "member not found"),
     ("member remove 1", "member not found"),
     ("member update 1 --peer-urls=http://127.0.0.1:1", "member not found"),

@@ -54,7 +54,7 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
     the service has already stopped, or no member answers.
     """
     if wait_s is not None and may_stop is None:
-        raise bad_arguments("--wait is for --may-stop")
+        raise bad_arguments("--wait requires --may-stop")
     as_json |= wants_json(settings)
 
     from raftkv.cli.diagnosis import through_grpcio

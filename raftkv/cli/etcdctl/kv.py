@@ -71,13 +71,13 @@ def put(settings: Settings, arguments: tuple[str, ...], **options: Any) -> None:
     "--order",
     type=OneOf("ASCEND", "DESCEND", any_case=True),
     default="",
-    help="Sort order, which is ASCEND or DESCEND.",
+    help="Sort order: ASCEND or DESCEND.",
 )
 @click.option(
     "--sort-by",
     type=OneOf("CREATE", "KEY", "MODIFY", "VALUE", "VERSION", any_case=True),
     default="",
-    help="Field by which the keys are sorted, which is CREATE, KEY, MODIFY, VALUE or VERSION.",
+    help="Field to sort by: CREATE, KEY, MODIFY, VALUE or VERSION.",
 )
 @click.option("--rev", type=Integer(), default="0", help="Revision at which the keys are read; 0: the latest revision.")
 @click.option(

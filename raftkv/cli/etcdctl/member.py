@@ -153,7 +153,7 @@ def id_of(text: str, members: Sequence[rpc_pb2.Member]) -> int:
     if not matching and re.fullmatch("[0-9a-fA-F]{1,16}", text):
         return int(text, 16)
     names = ", ".join(f"{member.ID:x} ({member.name or 'unstarted'})" for member in members)
-    raise bad_arguments(f"{text!r} is {'no member' if not matching else 'not one member'}; the members are {names}")
+    raise bad_arguments(f"{text!r} is {'not a member' if not matching else 'ambiguous'}; the members are {names}")
 
 
 def warn_of_plain_urls(urls: Sequence[str], members: Sequence[rpc_pb2.Member]) -> None:

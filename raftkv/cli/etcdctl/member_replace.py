@@ -70,7 +70,7 @@ def member_replace(
         node = id_of(arguments[0], members)
         old = next((one for one in members if one.ID == node), None)
         if old is None:
-            raise bad_arguments(f"{arguments[0]!r} is no member")
+            raise bad_arguments(f"{arguments[0]!r} is not a member")
         urls = list(old.peerURLs)
         if peer_urls:  # The member list contains peer URLs in the normalized form that `parse_url` returns.
             urls = [parse_url(url, flag="--peer-urls") for url in checked_urls(peer_urls)]

@@ -211,7 +211,9 @@ def _parse(command: click.Command, arguments: list[str], line: str) -> tuple[tup
     except click.UsageError as error:
         raise _invalid(f"invalid txn request: {line} ({error.message.rstrip('.')})") from None
     if extra:
-        raise _invalid(f"invalid txn request: {line} (--{extra[0].replace('_', '-')} is not for one request)")
+        raise _invalid(
+            f"invalid txn request: {line} (--{extra[0].replace('_', '-')} applies only to the whole command)"
+        )
     return options.pop("arguments"), options
 
 

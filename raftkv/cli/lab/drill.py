@@ -281,7 +281,7 @@ def _run(
     for left in drill.left_behind:
         click.echo(left, err=True)
     if signalled.is_set():
-        click.echo("interrupted: healing all faults", err=True)
+        click.echo("interrupted: the drill has stopped", err=True)
         return Exit.INTERRUPTED
     if trouble is not None:
         raise trouble

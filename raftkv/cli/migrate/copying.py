@@ -133,9 +133,9 @@ class Copy:
                 furthest = max(furthest, self.looked_at)
                 if attempts == COMPARISONS_MAX:
                     raise RequestError(
-                        f"{error}: history has to stay for as long as it takes to read all keys"
+                        f"{error}: compaction must keep the history until all keys have been read"
                     ) from error
-                self._tell("the revision that was read has been compacted: going through the keys again")
+                self._tell("the revision that was read has been compacted: reading the keys again")
 
     async def compare(self) -> Comparison:
         """Compare the destination with the source at `self.revision`, and write the differences, until both are equal."""
@@ -149,8 +149,8 @@ class Copy:
             self.revision = revision = found.revision
             if found.is_equal:
                 return found
-            self._tell(f"{found.different:,} keys were not the same, and have been written: comparing again")
-        raise RequestError("the destination is never what was copied: does somebody else write there?")
+            self._tell(f"{found.different:,} keys differed and were corrected: comparing again")
+        raise RequestError("the destination still differs from the source: is another client writing to it?")
 
     async def _make_equal(self, revision: int = 0) -> Comparison:
         """Compare all keys of both clusters, and write the keys that differ to the destination."""

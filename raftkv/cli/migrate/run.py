@@ -133,7 +133,7 @@ class Migration:
         if held and not self._replaces:
             raise Failure(
                 f"{', '.join(self._destination.endpoints)} has {held:,} keys already; allowed: an empty cluster, or "
-                "--replace, which changes and deletes them until they are those of SOURCE"
+                "--replace, which overwrites or deletes keys to match SOURCE"
             )
         total = await source.count(prefix=self._prefix)
         if held and not total:

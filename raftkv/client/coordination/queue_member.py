@@ -345,7 +345,7 @@ class AsyncQueueMember:
         entering = self._turn.left_behind
         if entering is None:
             return True
-        assert self._lends is not None, "a lease of our own takes its key along"
+        assert self._lends is not None, "only a key on a borrowed lease needs to be deleted"
         was_there = True
         if not self._lends.validity.is_over:
             place = await self._queue.entered(entering, self._lends, timeout=timeout)

@@ -96,7 +96,7 @@ def check_function(job: Callable[[Any], Any]) -> None:
     if not callable(job):
         raise ConfigError(f"job is {job!r}; allowed: a function that takes the run as its argument")
     if inspect.isgeneratorfunction(job) or inspect.isasyncgenfunction(job):
-        raise ConfigError(f"{job!r} is a generator function, so a call runs none of its code; allowed: no yield")
+        raise ConfigError(f"{job!r} is a generator function, so calling it runs no code; remove the yield")
     try:
         signature = inspect.signature(job, follow_wrapped=False)  # A decorator might add or remove arguments.
     except ValueError:  # Some built-in functions have no signature.

@@ -32,7 +32,7 @@ _SHARED_BYTES_MAX: Final = 4 << 20
 Every server accepts twice this size.
 """
 _GONE: Final = End(Code.UNAVAILABLE, "the connection broke", was_refused=True)
-_FULL: Final = End(Code.UNAVAILABLE, "the server takes no more calls at once", was_refused=True)
+_FULL: Final = End(Code.UNAVAILABLE, "the server's limit of concurrent calls is reached", was_refused=True)
 _CONNECT_S: Final = 2.0
 """Time limit for opening an additional channel."""
 

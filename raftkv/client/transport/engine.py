@@ -515,7 +515,7 @@ class Engine:
         self._timer = None
         self._timer_at = NEVER
         for operation in self._queue.expired(now):
-            what, why, kind = "it was never sent", "calls before it had no answer yet", DeadlineExceeded
+            what, why, kind = "it was never sent", "earlier calls were still waiting for a response", DeadlineExceeded
             if operation.in_doubt:
                 what = "it was sent and had no answer"
             elif operation.was_sent:

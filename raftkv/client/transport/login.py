@@ -59,7 +59,7 @@ def login_of(user: str | None, password: str | None, *, with_environment: bool) 
     if user is None and password is None:
         return None
     if not user or password is None:
-        raise ConfigError("user and password are given together, or not at all")
+        raise ConfigError("user and password must be given together")
     return Login(user, password)
 
 

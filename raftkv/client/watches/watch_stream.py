@@ -224,5 +224,5 @@ class WatchStream:
         self._call.cancel()
         self._on_end(self, end is not None)
         for place in list(self._places):
-            assert end is not None, "a stream with watches ends for a reason"
+            assert end is not None, "a stream with watches ended without a status"
             place.watcher.parted(end)

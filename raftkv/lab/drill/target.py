@@ -207,7 +207,7 @@ def _obstacle_to_stopping(target: Target, name: str) -> str:
     if cluster is None:
         return ""
     asked = cluster.named(name)
-    assert asked is not None, f"{name} is no member"
+    assert asked is not None, f"{name} is not a member"
     verdict = may_stop(cluster, asked)
     return "" if verdict.may_stop else verdict.why
 

@@ -144,7 +144,7 @@ class Traffic:
 
     def read_back(self, *, deadline_s: float = 30.0) -> Verdict:
         """After `stop`, read all keys linearizably and compare them with the recorded writes. Raises RequestError."""
-        assert not self.writer.is_running, "stop writing before you judge"
+        assert not self.writer.is_running, "the writer must be stopped before the history is checked"
         there = self._call(self._read_all(), deadline_s)
         unknown_applied = sum(there.get(key) == value for key, value in self._unknown.items())
         return Verdict(

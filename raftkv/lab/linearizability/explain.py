@@ -32,7 +32,7 @@ def explain_search(component: Component, normals: Sequence[Normal], failed: Sear
     shrinker = _Shrinker(component, deadline)
     window, failed = shrinker.shortest_beginning(list(normals), failed)
     window, failed = shrinker.thinned(window, failed)
-    assert failed.stuck is not None, "only what failed is explained"
+    assert failed.stuck is not None, "only a failed search can be explained"
     rows = sorted(window, key=lambda normal: (normal.call, normal.returned))
     hidden = len(rows) - _ROWS_SHOWN
     start = min(normal.call for normal in rows)

@@ -63,10 +63,10 @@ def test_move_leader_finds_the_leader_through_a_follower(cluster: LocalCluster, 
     ("arguments", "code", "said"),
     [
         (["a", "b"], 128, b"Error: move-leader command needs 1 argument\n"),
-        (["zz"], 128, b"Error: 'zz' is no member; the members are "),
+        (["zz"], 128, b"Error: 'zz' is not a member; the members are "),
         (["12345"], 1, b"Error: etcdserver: bad leader transferee\n"),
         (["-w", "table", "12345"], 4, b"Error: table not supported as output format\n"),
-        (["--to", "nobody"], 128, b"Error: 'nobody' is no member; the members are "),
+        (["--to", "nobody"], 128, b"Error: 'nobody' is not a member; the members are "),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )

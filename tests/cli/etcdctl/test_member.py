@@ -114,7 +114,7 @@ def test_member_commands_accept_a_name_or_an_id() -> None:
     members = [rpc_pb2.Member(ID=0xA1, name="n1"), rpc_pb2.Member(ID=0xB2, name="b"), rpc_pb2.Member(ID=0xB)]
 
     assert (id_of("n1", members), id_of("a1", members), id_of("ffffffffffffffff", members)) == (0xA1, 0xA1, 2**64 - 1)
-    for unclear, why in (("b", "not one member"), ("n9", "no member"), ("10000000000000000", "no member")):
+    for unclear, why in (("b", "ambiguous"), ("n9", "not a member"), ("10000000000000000", "not a member")):
         with pytest.raises(Failure, match=rf"'{unclear}' is {why}; the members are a1 \(n1\), b2 \(b\)"):
             id_of(unclear, members)
 
@@ -217,7 +217,7 @@ def test_member_replace_removes_nothing_if_the_new_member_is_refused(cluster: Lo
 
     for words, said in (
         (["member", "replace"], b"Error: member name or ID is not provided\n"),
-        (["member", "replace", "nobody"], b"Error: 'nobody' is no member; the members are "),
+        (["member", "replace", "nobody"], b"Error: 'nobody' is not a member; the members are "),
         (["member", "replace", one, f"--peer-urls={taken}"], f"Error: --peer-urls: {two} has one".encode()),
         (["member", "replace", one, "--peer-urls=nonsense"], b"Error: URL scheme must be"),
         (["member", "replace", one, "--peer-urls=http://:2380", "--wait", "1s"], b"Error: --peer-urls: 'http://:2380'"),

@@ -74,7 +74,7 @@ def test_an_operation_of_txn_is_parsed(line: str, operation: RequestOp) -> None:
         ("foo a b", "invalid txn request: foo a b"),
         ("put a b --nope", "invalid txn request: put a b --nope"),
         ("get a --limit=x", "--limit"),
-        ("get a -w json", "--write-out is not for one request"),
+        ("get a -w json", "--write-out applies only to the whole command"),
         ("get a --help", "invalid txn request"),
         ('put a "b c', "a quote is not closed"),
         ("put a 'b c", "a quote is not closed"),

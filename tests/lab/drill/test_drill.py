@@ -171,7 +171,7 @@ def test_an_interrupted_drill_heals_its_fault_before_it_exits(begin: Begin, clus
     _, err = process.communicate(timeout=WAIT_S)
 
     assert process.returncode == 130
-    assert "interrupted: healing all faults" in err
+    assert "interrupted: the drill has stopped" in err
     everything_is_good(cluster)
 
 
