@@ -487,7 +487,7 @@ class Node:
                 self._publish_peers()
             self._saves.save(ready.save, ready.messages_after_save)
         else:
-            assert not ready.messages_after_save, "promises about our disk without a save"
+            assert not ready.messages_after_save, "messages wait for a save, but there is nothing to save"
         if ready.committed:
             self._retention.add(ready.committed)
             self._requests.applied(self._applier.apply(ready.committed))

@@ -120,7 +120,7 @@ class SnapshotSender:
 
     def install(self, snapshot: SnapshotMeta) -> None:
         """Install the last received snapshot."""
-        assert self._received is not None, f"no snapshot at hand to install {snapshot.index}@{snapshot.term}"
+        assert self._received is not None, f"no snapshot was received to install {snapshot.index}@{snapshot.term}"
         meta, path = self._received
         assert meta == snapshot, f"holding snapshot {meta.index}@{meta.term}, told to install {snapshot.index}"
         self._received = None

@@ -131,7 +131,7 @@ class Log:
         for entry in entries:
             last_index += 1
             assert entry.index == last_index, f"append of {entry} where {last_index} is next"
-            assert entry.term >= last_term, f"append of {entry} behind term {last_term}"
+            assert entry.term >= last_term, f"append of {entry} after an entry of term {last_term}"
             last_term = entry.term
             total_bytes += entry.size
             self._bytes_up_to.append(total_bytes)
@@ -237,9 +237,11 @@ class Log:
             assert entry.index == previous_index + 1, f"{entry} follows index {previous_index}"
             assert entry.term >= previous_term, f"{entry} follows term {previous_term}"
             previous_index, previous_term = entry.index, entry.term
-        assert (self.last_index, self.last_term) == (previous_index, previous_term), "last entry is not the last"
+        assert (self.last_index, self.last_term) == (previous_index, previous_term), (
+            "the last index does not match the last entry"
+        )
         sizes = [after - before for before, after in pairwise(self._bytes_up_to)]
-        assert sizes == [entry.size for entry in self._entries], "the sizes of the entries are off"
+        assert sizes == [entry.size for entry in self._entries], "the recorded sizes do not match the entries"
         last = self.last_index
         assert self.base_index <= self.applied_index <= self.delivered_index <= self.commit_index <= last, (
             f"base {self.base_index}, applied {self.applied_index}, delivered {self.delivered_index}, "

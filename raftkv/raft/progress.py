@@ -109,7 +109,7 @@ class Progress:
         )
 
     def become_probe(self, next_index: int) -> None:
-        assert next_index > self.match_index, f"next {next_index} is not behind match {self.match_index}"
+        assert next_index > self.match_index, f"next {next_index} must be greater than match {self.match_index}"
         self.state = ProgressState.PROBE
         self.next_index = next_index
         self.probe_sent = False

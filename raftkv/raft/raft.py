@@ -424,7 +424,7 @@ class Raft:
         state, log = self._state, self._state.log
         log.check()
         state.membership.check()
-        assert state.memberships.current_index <= log.last_index, "a truncated membership is in force"
+        assert state.memberships.current_index <= log.last_index, "the active membership comes from a truncated entry"
         assert state.term >= log.last_term, f"term {state.term} behind the log's {log.last_term}"
         assert self.has_ready() or log.handed_out_index == log.last_index, "no `Ready` announces the unsaved entries"
         assert state.saves.durable_term <= state.term, f"durable term {state.saves.durable_term} > {state.term}"

@@ -292,7 +292,7 @@ class Replication:
     def check(self, state: State) -> None:
         members = tuple(node for node in state.membership.members if node != state.node_id)
         assert tuple(node for node, progress in self._progress.items() if not progress.removed_at_index) == members, (
-            "strangers"
+            "the tracked followers differ from the membership"
         )
         for progress in self._progress.values():
             progress.check()

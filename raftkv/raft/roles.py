@@ -140,13 +140,13 @@ class Roles:
                 state.election_elapsed_ticks = 0
                 return ToFollower(state.term)
             case ToPreCandidate():
-                assert state.may_campaign, f"{state.node_id} campaigns and is no voter"
+                assert state.may_campaign, f"{state.node_id} campaigns but is not a voter"
                 self._note_campaign(state.term + 1, self._cause_of_pre_votes())
                 role = self._enter(PreCandidate())
                 self._start_campaign_clock(after_pre_vote=True)
                 return role.start(state)
             case ToCandidate(leadership_transfer, is_tied):
-                assert state.may_campaign, f"{state.node_id} campaigns and is no voter"
+                assert state.may_campaign, f"{state.node_id} campaigns but is not a voter"
                 self._note_campaign(state.term + 1, self._cause_of_votes(transition))
                 candidate = self._enter(Candidate(is_tied=is_tied))
                 state.term += 1

@@ -131,7 +131,7 @@ class AuditLog:
         try:
             descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            raise ConfigError(f"{FLAG}: {self._path}: {error.strerror}; allowed are stderr and files") from None
+            raise ConfigError(f"{FLAG}: {self._path}: {error.strerror}; allowed: stderr, or a writable file") from None
         return os.fdopen(descriptor, "ab", buffering=0)
 
     def _run(self) -> None:

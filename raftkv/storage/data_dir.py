@@ -279,7 +279,9 @@ def _refuse_foreign_data(path: Path, files: FileSystem) -> None:
     if "wal" in names and _has_log(path, files):
         raise DataLostError(f"{path} has no {FORMAT_FILE}, although it has a log")
     if foreign := foreign_files(names):
-        raise DataDirError(f"{path} is not empty (it holds {foreign[0]}) and has no {FORMAT_FILE}: not ours to use")
+        raise DataDirError(
+            f"{path} is not empty (it holds {foreign[0]}) and has no {FORMAT_FILE}; use an empty directory"
+        )
 
 
 def _has_log(path: Path, files: FileSystem) -> bool:

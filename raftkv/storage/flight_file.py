@@ -122,7 +122,7 @@ class FlightFile:
 
     def append(self, line: bytes) -> None:
         """Add a line to the flight record, without waiting for the disk. The line must not contain a newline."""
-        assert b"\n" not in line, "a record of two lines"
+        assert b"\n" not in line, "a record must not contain a line break"
         line = line[:LINE_BYTES_MAX]
         with self._news:
             self._remember(line)

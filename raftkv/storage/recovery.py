@@ -233,7 +233,7 @@ class _Replayer:
             ]:
                 pass
             case _:
-                raise _corrupt(path, SEGMENT_HEADER_BYTES, "the segment's first record is no head")
+                raise _corrupt(path, SEGMENT_HEADER_BYTES, "the segment's first record is not a head record")
         state = self.state
         if not self.segments:
             state.begin(head)

@@ -303,8 +303,8 @@ class Wal:
         """
         sequence = self._segments[-1].sequence + 1 if self._segments else 1
         salt = self._new_salt()
-        assert len(salt) == 8, f"a salt of {len(salt)} bytes"
-        assert any(salt), "a salt of zeros is no salt"
+        assert len(salt) == 8, f"the salt has {len(salt)} bytes (expected: 8)"
+        assert any(salt), "the salt must not be all zeros"
         head = (
             *fmt.head_item(fmt.Head(self._tail, self.last_index, self.last_term)),
             *fmt.base_item(self.base),

@@ -55,12 +55,12 @@ class WalQueue:
         the saves in a group has `must_sync` set, `done` is called after the write, without waiting for a sync. `done`
         must return quickly and must not raise an exception.
         """
-        assert not self._closing, "a save after close"
+        assert not self._closing, "cannot save: the writer is closed"
         self._queue.put((save, done))
 
     def compact(self, base: SnapshotMeta) -> None:
         """Queue a compaction. The log is compacted after all saves that were queued before this call."""
-        assert not self._closing, "a compaction after close"
+        assert not self._closing, "cannot compact: the writer is closed"
         self._queue.put(base)
 
     def in_flight_since(self) -> float | None:

@@ -459,7 +459,7 @@ async def test_a_rejected_snapshot_is_deleted(bench: Bench) -> None:
 
 
 async def test_installing_a_missing_snapshot_fails_an_assertion(bench: Bench) -> None:
-    with pytest.raises(AssertionError, match="no snapshot at hand"):
+    with pytest.raises(AssertionError, match="no snapshot was received"):
         bench.duty.install(META)
 
 

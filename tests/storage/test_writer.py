@@ -243,9 +243,9 @@ def test_a_callback_that_raises_stops_the_log_writer(bench: Bench) -> None:
 def test_a_save_after_close_fails_an_assertion(bench: Bench) -> None:
     bench.writer.close(DEADLINE_S)
 
-    with pytest.raises(AssertionError, match="after close"):
+    with pytest.raises(AssertionError, match="the writer is closed"):
         bench.save(1)
-    with pytest.raises(AssertionError, match="after close"):
+    with pytest.raises(AssertionError, match="the writer is closed"):
         bench.writer.compact(snapshot(1))
 
 

@@ -102,7 +102,7 @@ def _checked(fields: Fields, allowed: frozenset[bytes]) -> dict[bytes, bytes]:
     if (b" " in text or b"\t" in text) and _space_around_value(text):
         raise StreamError("a field value begins or ends with a space")
     if not _OF_CONNECTIONS.isdisjoint(names):
-        raise StreamError("a field of HTTP/1.1 connections")
+        raise StreamError("a connection-specific field, which HTTP/2 forbids")
     if b"te" in names and (b":method" not in control or fields.count(_TE_TRAILERS) != names.count(b"te")):
         raise StreamError("te allows only trailers, and only in requests")
     return control

@@ -103,7 +103,7 @@ class Decoder:
             elif first & 0x20:  # New size of the dynamic table.
                 size_max, position = _integer(block, position, 0x1F)
                 if found:
-                    raise CompressionError("a change of the table's size behind a field")
+                    raise CompressionError("a table size update after a header field")
                 if size_max > TABLE_BYTES_MAX:
                     raise CompressionError(f"a table of {size_max} bytes; allowed are {TABLE_BYTES_MAX}")
                 self._bytes_max = size_max

@@ -231,7 +231,7 @@ class GrpcCall(Served):
         if rpc.gathered is not None and rpc.gathered(message, self):
             return
         serve = rpc.unary or rpc.many
-        assert serve is not None, f"{rpc.method.path} is served in no way"
+        assert serve is not None, f"{rpc.method.path} has no handler"
         self.task = self._port.loop.create_task(self._serve(serve, message))
 
     def answer(self, response: Response) -> None:

@@ -52,7 +52,7 @@ def next_head(flow: Flow) -> bytes | None:
     if flow.received.startswith(b"\r\n"):
         flow.take(2)  # Some clients send an additional line break after the body.
     if flow.received and flow.received[0] < 0x21 and flow.received != b"\r":
-        raise BadRequest("this is no HTTP")
+        raise BadRequest("malformed HTTP request")
     found = _END_OF_HEAD.search(flow.received)
     size = found.end() if found is not None else len(flow.received)
     if size > HEAD_BYTES_MAX:
@@ -223,9 +223,9 @@ def _request(http: h11.Connection, head: bytes) -> h11.Request:
     if not request.http_version.startswith(b"1."):
         raise BadRequest("HTTP/1.0 and 1.1 are served here", HTTPStatus.HTTP_VERSION_NOT_SUPPORTED)
     if request.method == b"CONNECT":
-        raise BadRequest("this is no proxy", HTTPStatus.NOT_IMPLEMENTED)
+        raise BadRequest("this server is not a proxy", HTTPStatus.NOT_IMPLEMENTED)
     names = [name for name, _ in request.headers]
     if b"transfer-encoding" in names and b"content-length" in names:
         # Two headers that both define the body's length would allow request smuggling.
-        raise BadRequest("two lengths of one body")
+        raise BadRequest("the body has both a length and a transfer encoding; allowed: only one")
     return request

@@ -199,7 +199,7 @@ class Http2Protocol(asyncio.Protocol):
             return call
         answer = self._answer
         if head.method == b"CONNECT":
-            answer = _refusing(HTTPStatus.NOT_IMPLEMENTED, "this is no proxy")
+            answer = _refusing(HTTPStatus.NOT_IMPLEMENTED, "this server is not a proxy")
         elif head.method == b"POST" and (path in self._rpcs or content_type.lower().startswith(GRPC_TYPE)):
             answer = _refusing(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "the content type of gRPC is application/grpc")
         exchange = Http2Exchange(self, number, head)

@@ -62,7 +62,7 @@ class Tls:
     def client_context(self) -> ssl.SSLContext:
         """Return the TLS context for the next connection to a peer."""
         self._newest()
-        assert self._current_client is not None, "TLS with clients, of whom none is dialed"
+        assert self._current_client is not None, "the TLS settings for clients cannot be used to dial"
         return self._current_client
 
     def _make_client_context(self) -> ssl.SSLContext:

@@ -116,7 +116,7 @@ class Services:
             elif path in many:
                 self.rpcs[path] = Rpc(method=method, counts=counts, many=self._many(method, many[path], counts))
         open_to_all = set(self.rpcs) - set(ACCESS)
-        assert not open_to_all, f"nobody has said who may call {sorted(open_to_all)}: access.py"
+        assert not open_to_all, f"no access rule for {sorted(open_to_all)}: access.py"
         missing = {*serve, *streams, *many} - set(self.rpcs)
         assert not missing, f"no such RPC: {sorted(missing)}"
 
@@ -126,7 +126,7 @@ class Services:
         Raises:
             RequestError: the called method has failed.
         """
-        assert ACCESS[path] is not Access.BY_KEYS, f"{path} without anybody whose keys these are"
+        assert ACCESS[path] is not Access.BY_KEYS, f"{path} has no user whose permissions can be checked"
         return await self._serve[path](request, Context(THE_NODE, timeout_s))
 
     def _unary(self, method: Method, counts: MethodCounts) -> Unary:

@@ -79,7 +79,7 @@ class RangeReading:
     @property
     def parts(self) -> list[bytes]:
         """The parts that together form `response`."""
-        assert not self.is_long, "a response without its end"
+        assert not self.is_long, "the response is incomplete"
         return self._parts
 
     @property

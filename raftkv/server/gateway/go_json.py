@@ -93,7 +93,7 @@ def only_value(text: str) -> Any:
 
 def _skip_space(text: str, start: int) -> int:
     found = _SPACE.match(text, start)
-    assert found is not None, "no space is space too"
+    assert found is not None, "the whitespace pattern must match the empty string"
     return found.end()
 
 

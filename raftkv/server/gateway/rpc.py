@@ -94,7 +94,7 @@ class JsonCall:
         elif rpc.many is not None:
             await rpc.many(request, self)
         else:
-            assert rpc.streaming is not None, f"{rpc.method.path} is served in no way"
+            assert rpc.streaming is not None, f"{rpc.method.path} has no handler"
             await rpc.streaming(requests(), self)
 
 

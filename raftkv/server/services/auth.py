@@ -242,5 +242,5 @@ class AuthService:
 
 
 assert set(CHANGES.values()) == {field.name for field in store_pb2.AuthChange.DESCRIPTOR.fields}, (
-    "a change nobody asks for"
+    "unexpected kind of auth change"
 )

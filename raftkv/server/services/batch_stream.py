@@ -124,7 +124,7 @@ class _Stream:
 
     def end(self, error: RequestError) -> None:
         """Read no more batches. When all batches that were read are answered, end the stream with this error."""
-        assert error.outcome is Outcome.NOT_APPLIED, f"nobody knows what becomes of batches not read? {error}"
+        assert error.outcome is Outcome.NOT_APPLIED, f"unread batches must not have an unknown outcome: {error}"
         self._ends_with = self._ends_with or error
         if self._reading is not None:
             self._reading.cancel()
@@ -148,7 +148,7 @@ class _Stream:
         self._has_room.set()
         if not task.cancelled() and (error := task.exception()) is not None:
             self._broken_by = self._broken_by or error
-            assert self._reading is not None, "a batch that nobody has read"
+            assert self._reading is not None, "the batch has not been read"
             self._reading.cancel()
 
     async def _answer(self, request: store_pb2.NumberedRequest) -> None:

@@ -247,7 +247,7 @@ async def _ask(address: str, tls: ClientContext | None) -> peer_pb2.Roster | Pee
     try:
         return await ask_for_roster(address, peer_pb2.Roster(), tls=tls)
     except PeerError as error:
-        log.debug("cannot ask who the members are: %s", error)
+        log.debug("cannot get the member list: %s", error)
         return error
 
 

@@ -30,7 +30,7 @@ def open_tls(config: ServerConfig) -> Tls | None:
         return None
     if tls.cert_file and tls.key_file:
         if tls.auto_tls:
-            log.warning("--auto-tls has no effect: there are --cert-file and --key-file")
+            log.warning("--auto-tls has no effect: --cert-file and --key-file are set")
         return Tls(tls, ServerPair(tls.cert_file, tls.key_file))
     urls = [url for url in config.urls_for_clients + config.client_urls if not is_unix(url)]
     hosts = {*map(host_of, urls), "localhost", "127.0.0.1", "::1"}

@@ -187,7 +187,9 @@ class Record:
             ids = {name: fields[name] for name in self._ids}
             record = TieBreakerRecord(int(fields["term"]), frozenset(int(node, 16) for node in fields["half"]))
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
-            raise Unavailable("the record has other content", outcome=Outcome.NOT_APPLIED) from None
+            raise Unavailable(
+                "the stored value is not a valid tie-breaker record", outcome=Outcome.NOT_APPLIED
+            ) from None
         if ids != self._ids:
             raise Unavailable("the record belongs to another cluster", outcome=Outcome.NOT_APPLIED)
         return record

@@ -351,5 +351,5 @@ def _each_caller(batch: store_pb2.CommandBatch) -> Iterator[Caller]:
 
 
 def _need(answer: Answer | None) -> Answer:
-    assert answer is not None, "a command whose answer is wanted has none"
+    assert answer is not None, "a command that needs a response produced none"
     return answer

@@ -401,7 +401,7 @@ class StateMachine:
         self, request: rpc_pb2.TxnRequest, caller: Caller = NOBODY, slice_keys: int = SLICE_KEYS
     ) -> Iterator[bytes]:
         """Like `read_txn`, but yield the response in pieces, as `range_slices` does. The iterator raises the errors."""
-        assert commands.is_readonly(request), "a txn that writes goes through the log"
+        assert commands.is_readonly(request), "a txn that writes must go through the log"
         self._judge.check_txn(caller, request)
         return _guarded(read_txn_slices(self._store, request, slice_keys=slice_keys))
 

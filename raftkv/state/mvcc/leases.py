@@ -138,7 +138,7 @@ class Leases:
 
     def remove(self, lease: Lease) -> None:
         """Delete a lease, which must not have any keys."""
-        assert self._deletions or not self.keys(lease.id), f"keys still hang on lease {lease.id:x}"
+        assert self._deletions or not self.keys(lease.id), f"keys are still attached to lease {lease.id:x}"
         self._remove_records(lease)
         self._is_next_known = False
         self.known.discard(lease.id)
@@ -180,14 +180,14 @@ class Leases:
         packed = LEASE_ID.pack(lease_id)
         cursor, place, salt = self._place_of(key)
         is_new = cursor.put(packed, place, dupdata=False)
-        assert is_new, f"{key!r} hangs on lease {lease_id:x} already"
+        assert is_new, f"{key!r} is attached to lease {lease_id:x} already"
         self._set_hash += crc32(packed + place, salt)
 
     def detach(self, lease_id: int, key: bytes) -> None:
         packed = LEASE_ID.pack(lease_id)
         cursor, place, salt = self._place_of(key)
         is_found = cursor.set_key_dup(packed, place) and cursor.delete()
-        assert is_found, f"{key!r} does not hang on lease {lease_id:x}"
+        assert is_found, f"{key!r} is not attached to lease {lease_id:x}"
         self._set_hash -= crc32(packed + place, salt)
 
     def detach_all(self, lease_id: int, keys: Sequence[bytes]) -> None:

@@ -136,9 +136,9 @@ class PageFile:
         free_tree, main_tree = Tree(*_TREE.unpack(free)), Tree(*_TREE.unpack(main))
         size = free_tree.padding  # LMDB stores the size of a page in a field of the tree of free pages.
         if (found, flags, magic, version) != (number, _META_PAGE, _MAGIC, _VERSION):
-            raise self.damaged(f"page {number} is no meta page")
+            raise self.damaged(f"page {number} is not a meta page")
         if size & (size - 1) or not 512 <= size <= 65536 or (transaction and transaction % _META_PAGES != number):
-            raise self.damaged(f"meta page {number} says what LMDB never writes")
+            raise self.damaged(f"meta page {number} has invalid fields")
         if free_tree.flags != INTEGER_KEYS or main_tree.flags or main_tree.padding:
             raise self.damaged(f"meta page {number} has trees of another kind")
         return Meta(size, free_tree, main_tree, last_page, transaction)
@@ -166,7 +166,7 @@ class PageFile:
             for transaction, data in leaf:
                 numbers = struct.unpack_from(f"<{len(data) // 8}Q", data)
                 if len(transaction) != 8 or _NUMBER.unpack(transaction)[0] > self.meta.transaction or not numbers:
-                    raise self.damaged("the list of free pages has an entry that LMDB never writes")
+                    raise self.damaged("the list of free pages has an invalid entry")
                 if numbers[0] >= len(numbers):
                     raise self.damaged("the list of free pages is cut short")
                 for number in numbers[1 : numbers[0] + 1]:
@@ -308,7 +308,7 @@ class _Walk:
         if any(map(bytes.__ge__, keys, keys[1:])):
             raise self._file.damaged(f"the keys of page {number} do not ascend")
         if keys and ((low is not None and keys[0] < low) or (high is not None and keys[-1] >= high)):
-            raise self._file.damaged(f"page {number} holds a key that the pages above it do not lead to")
+            raise self._file.damaged(f"page {number} holds a key outside the range of its parent pages")
 
     def _duplicates(self, key: bytes, data: bytes, flags: int) -> Iterator[list[Pair]]:
         """Yield the values of a key that has several. LMDB stores them in a small page inside the key's node, or in a

@@ -133,8 +133,8 @@ class LongKeys:
         while True:
             node = digest.digest()
             is_found = self._order.set_range(node)
-            assert is_found, "a way that goes on leads nowhere"
-            assert self._order.key().startswith(node), "a way that goes on leads nowhere"
+            assert is_found, "the path to a long key ends early"
+            assert self._order.key().startswith(node), "the path to a long key ends early"
             piece = self._order.key()[DIGEST_BYTES:]
             parts.append(piece)
             if self._order.value()[0] & _ENDS:

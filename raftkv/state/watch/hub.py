@@ -308,7 +308,7 @@ class Hub:
 
     def caught_up(self, found: ChangeSlice) -> None:
         """Deliver a slice of the history, which the caller has read after calling `next_read`."""
-        assert self._run is not None, "a slice of history that nobody waits for"
+        assert self._run is not None, "no watch is waiting for this slice of history"
         self._is_reading = False
         self._run_work.add(self._give_history(self._run, found))
 

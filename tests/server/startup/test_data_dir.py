@@ -215,7 +215,7 @@ def test_a_node_does_not_start_on_a_directory_with_foreign_files(servers: Server
 
     line = servers.start(data_dir=photos).refusal()
 
-    assert line == f"{photos} is not empty (it holds cat.jpg) and has no raftkv.json: not ours to use"
+    assert line == f"{photos} is not empty (it holds cat.jpg) and has no raftkv.json; use an empty directory"
     assert (photos / "cat.jpg").read_bytes() == b"meow"
 
 

@@ -197,7 +197,7 @@ async def test_a_record_with_other_content_is_unreachable(tmp_path: Path, conten
     """Any other error would stop the node, and with it all members, because they read the same record."""
     SharedDirectory(tmp_path, "tie").write(content, None)
 
-    with pytest.raises(Unavailable, match="other content"):
+    with pytest.raises(Unavailable, match="not a valid tie-breaker record"):
         await Record(SharedDirectory(tmp_path, "tie"), cluster_id=7, record_id=1).read()
 
 

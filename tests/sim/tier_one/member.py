@@ -381,7 +381,7 @@ class Member:
         if ready.save is not None:
             self._save(ready.save, ready.messages_after_save)
         else:
-            assert not ready.messages_after_save, "promises about our disk without a save"
+            assert not ready.messages_after_save, "messages wait for a save, but there is nothing to save"
         if ready.committed:
             self._queue_job(ready.committed)
             self._apply_queued_index = ready.committed[-1].index
