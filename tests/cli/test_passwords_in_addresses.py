@@ -21,7 +21,7 @@ SERVE = "serve --data-dir /dev/null/none"
         f"--endpoints {URL} --command-timeout 100ms doctor",
         "--endpoints joe:secret@127.0.0.1:1 get key",
         f"make-mirror --command-timeout 100ms {URL}",
-        f"migrate etcd://{URL} --once",
+        f"migrate etcd://{URL} --once --command-timeout 100ms",
         "migrate etcd://joe:secret@127.0.0.1:1",
         f"member add n2 --peer-urls {URL}",
         f"{SERVE} --listen-client-urls {URL}",

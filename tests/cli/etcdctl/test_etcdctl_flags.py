@@ -10,7 +10,6 @@ from typing import Any
 import click
 import pytest
 
-from raftkv.cli import clients
 from raftkv.cli.etcdctl import datascale
 from raftkv.cli.etcdctl.datascale import LOADS, Load
 from raftkv.cli.exits import Exit
@@ -188,7 +187,7 @@ def test_check_datascale_deletes_its_keys_after_an_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster = Full()
-    monkeypatch.setattr(clients, "async_client_of", lambda _: cluster)
+    monkeypatch.setattr(datascale, "async_client_of", lambda _: cluster)
     monkeypatch.setattr(datascale, "memory_bytes", lambda _: 1.0)
 
     assert run(["check", "datascale"]) == 1
