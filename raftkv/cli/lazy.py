@@ -129,12 +129,17 @@ def takes(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callab
     count_min = len(usage.partition(" [")[0].split()) if not usage.startswith("[") else 0
     count_max = math.inf if "..." in usage else len(usage.split())
 
-    def counted(ctx: click.Context, _: click.Parameter, arguments: tuple[str, ...]) -> tuple[str, ...]:
-        if error and not count_min <= len(arguments) <= count_max and not ctx.resilient_parsing:
-            raise bad_arguments(error)
-        return arguments
+    def define(function: Callable[..., None]) -> Callable[..., None]:
+        @functools.wraps(function)
+        def counted(*context: object, **options: Any) -> None:
+            arguments = options["arguments"] if usage else options.pop("arguments")
+            if error and not count_min <= len(arguments) <= count_max:
+                raise bad_arguments(error)
+            function(*context, **options)
 
-    return click.argument("arguments", nargs=-1, metavar=usage, callback=counted, expose_value=bool(usage))
+        return click.argument("arguments", nargs=-1, metavar=usage)(counted)
+
+    return define
 
 
 class LazyGroup(_Shared, click.Group):
