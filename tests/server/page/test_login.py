@@ -97,7 +97,7 @@ def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Pat
         browser.see("h1", "leads")
         cluster.kill("n1")
 
-        browser.see("#findings", "n1 is missing")
+        browser.see("#findings", "n1 is already missing")
         browser.see("h1", "n[23] leads")
         assert browser.texts("#login") == []
         assert re.fullmatch(r"http://[^/]+/#elections", browser.url)
