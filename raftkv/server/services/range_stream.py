@@ -72,7 +72,7 @@ class RangeStreamService:
         reading = streamed.reading
         try:
             while reading.is_long:
-                if reading.size >= MESSAGE_BYTES_MIN:
+                if reading.size >= MESSAGE_BYTES_MIN and not reading.has_header:
                     await let_writes_pass(self._node, now() - began)
                     yield _message(reading.take())
                     began = now()

@@ -100,6 +100,18 @@ async def test_a_merged_stream_equals_range_while_keys_are_written(one: Member) 
         assert (await merged(changed_between_messages()))[0] == expected, request
 
 
+async def test_the_header_is_in_the_last_message_wherever_a_step_ends(
+    one: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await fill(one, keys=250, value_bytes=10)
+    monkeypatch.setattr("raftkv.server.calls.ranges.SLICES_AT_ONCE", 1)
+    monkeypatch.setattr("raftkv.server.services.range_stream.MESSAGE_BYTES_MIN", 1)
+
+    whole, _ = await merged(stream(one, ALL))
+
+    assert len(whole.kvs) == whole.count == 250
+
+
 @pytest.mark.parametrize("seed", range(4))
 async def test_a_random_stream_equals_range_or_ends_because_of_a_compaction(one: Member, seed: int) -> None:
     """Keys and values have any size. Between two messages, clients write, delete and compact."""
