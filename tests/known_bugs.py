@@ -24,8 +24,16 @@ class Held:
 
 
 def _in(folder: str, **files: str) -> tuple[str, ...]:
-    """`_in("raft", paper="a_vote_survives_a_restart ...")`: names in tests/raft/test_paper.py, without `test_`."""
-    return tuple(f"{folder}/test_{file}.py::test_{name}" for file, names in files.items() for name in names.split())
+    """`_in("raft", paper="a_vote_survives_a_restart ...")`: names in tests/raft/test_paper.py, without `test_`. The file
+    can also be in a subfolder.
+    """
+    return tuple(f"{_file(folder, file)}::test_{name}" for file, names in files.items() for name in names.split())
+
+
+def _file(folder: str, name: str) -> Path:
+    tests = Path(__file__).parent
+    nearest = min((tests / folder).rglob(f"test_{name}.py"), key=lambda path: len(path.parts))
+    return nearest.relative_to(tests)
 
 
 def _scripts(*names: str) -> tuple[str, ...]:
