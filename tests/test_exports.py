@@ -9,6 +9,8 @@ import sys
 import tarfile
 from pathlib import Path
 
+import pytest
+
 import raftkv
 import raftkv.aio
 import raftkv.client
@@ -34,6 +36,7 @@ def test_an_unknown_name_in_raftkv_is_an_attribute_error() -> None:
     assert not hasattr(raftkv, "conect")
 
 
+@pytest.mark.long
 def test_type_checkers_find_misspelt_names(tmp_path: Path) -> None:
     program = tmp_path / "program.py"
     program.write_text("import raftkv\nkv = raftkv.conect()\nlate = raftkv.Timeout\nfine = raftkv.connect\n")

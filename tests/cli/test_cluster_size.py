@@ -22,6 +22,7 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
         yield started
 
 
+@pytest.mark.long
 def test_a_spare_becomes_a_voter_when_the_cluster_is_to_have_one_more(servers: Servers, raftkv: Command) -> None:
     first = start(servers, "n1", "--voters", "1").ready()
     size = ("--endpoints", first.endpoint, "cluster-size")

@@ -40,6 +40,7 @@ def test_data_that_was_set_aside_is_listed_and_put_back_unchanged(raftkv, stoppe
     assert b"no data was set aside" in raftkv("data", "put-back", *stopped).err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["status", "set-aside", "put-back"])
 def test_other_directories_and_running_members_are_left_alone(raftkv, tmp_path, command):
     assert b"is not a data directory" in raftkv("data", command, "--data-dir", str(tmp_path / "typo")).err

@@ -219,6 +219,7 @@ def test_migrate_works_with_authentication(tmp_path: Path, node: Serving, raftkv
         )
 
 
+@pytest.mark.long
 def test_migrate_works_with_tls(node: Serving, raftkv: Command) -> None:
     with LocalCluster.temporary(nodes=1, proxy=False, tls=True, command=("etcd",)) as guarded:
         guarded.up()

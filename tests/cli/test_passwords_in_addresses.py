@@ -11,6 +11,7 @@ SERVE = "serve --data-dir /dev/null/none"
 """A node that cannot start."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [

@@ -84,6 +84,7 @@ def test_show_fails_if_the_record_has_a_later_term_than_the_cluster(
     assert (done.code, done.out.decode().splitlines()[-1]) == (1, f"raftkv tie-breaker set {ADDRESS}")
 
 
+@pytest.mark.long
 def test_doctor_and_show_say_why_the_flag_has_no_effect_until_the_record_can_be_created(
     raftkv: Command, tmp_path: Path
 ) -> None:

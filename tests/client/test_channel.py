@@ -174,6 +174,7 @@ async def test_a_server_that_does_not_answer_a_ping_is_given_up(monkeypatch: pyt
         assert not channel.is_open
 
 
+@pytest.mark.long
 async def test_an_abandoned_connection_attempt_logs_no_error() -> None:
     """The attempt is cancelled at various moments."""
     complaints: list[dict[str, Any]] = []

@@ -102,6 +102,7 @@ def test_a_lease_is_lost_by_the_local_clock_without_a_server(tmp_path: Path) -> 
                 lease.require()
 
 
+@pytest.mark.long
 def test_a_lease_continues_after_its_server_restarted(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         flags = ("--listen-client-urls", f"http://127.0.0.1:{servers.ports(1)[0]}")
@@ -187,6 +188,7 @@ with raftkv.connect(sys.argv[1]) as kv, kv.lease(4) as lease, kv.lock("forked", 
 """
 
 
+@pytest.mark.long
 def test_after_a_fork_only_the_parent_has_the_lease(node: str) -> None:
     """This runs in a process of its own because gRPC objects of other tests would not survive the fork."""
     done = subprocess.run(

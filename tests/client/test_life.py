@@ -167,6 +167,7 @@ USERS: dict[str, Callable[[raftkv.Client], Callable[[], object]]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 @pytest.mark.parametrize("kind", USERS)
 def test_locks_and_watches_keep_their_client_open(node: str, kind: str) -> None:

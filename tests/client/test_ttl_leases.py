@@ -35,6 +35,7 @@ WRITES: dict[str, Callable[[Any, str], Any]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("write", WRITES)
 def test_a_key_with_a_ttl_expires_while_its_client_runs(kv: raftkv.Client, name: str, write: str) -> None:
     with kv.watch(name) as events:
@@ -46,6 +47,7 @@ def test_a_key_with_a_ttl_expires_while_its_client_runs(kv: raftkv.Client, name:
     assert put.item.lease
 
 
+@pytest.mark.long
 def test_a_key_with_a_ttl_lives_at_least_that_long(kv: raftkv.Client, name: str) -> None:
     began = time.monotonic()
     kv.put(name, "1", ttl=TTL_S)
@@ -76,6 +78,7 @@ os.kill(os.getpid(), 9)
 """
 
 
+@pytest.mark.long
 def test_a_key_with_a_ttl_expires_after_its_client_was_killed(kv: raftkv.Client, name: str) -> None:
     command = [sys.executable, "-c", KILLED, *kv.endpoints, name, str(TTL_S)]
     with kv.watch(name) as events:

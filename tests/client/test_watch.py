@@ -218,6 +218,7 @@ def patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.client.transport.channel.ASK_AFTER_S", 1000.0)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("patient_connections")
 def test_an_idle_watch_leaves_a_hung_server() -> None:
     """There are no other calls that could detect it."""

@@ -78,6 +78,7 @@ async def test_a_watch_that_is_not_read_holds_up_no_other(endpoint: str, monkeyp
     assert found == list(range(1_000))
 
 
+@pytest.mark.long
 async def test_each_watch_that_asks_for_progress_is_answered(endpoint: str) -> None:
     """Servers answer for all watches of a stream together, and not before the last of them has begun."""
     async with raftkv.aio.connect(endpoint) as kv:

@@ -56,6 +56,7 @@ def test_an_example_is_short(path: Path) -> None:
     assert len(path.read_text().splitlines()) < LINES_MAX
 
 
+@pytest.mark.long
 def test_the_scheduler_continues_when_its_leader_is_killed(kv: raftkv.Client, start: Start) -> None:
     def reports() -> list[str]:
         return [item.name for item in kv.range(prefix="reports/")]
@@ -71,6 +72,7 @@ def test_the_scheduler_continues_when_its_leader_is_killed(kv: raftkv.Client, st
     assert all((later - earlier) % 60 == 1 for earlier, later in itertools.pairwise(seconds))
 
 
+@pytest.mark.long
 def test_workers_do_all_jobs_although_one_is_killed(kv: raftkv.Client, start: Start) -> None:
     def greetings() -> list[str]:
         return sorted(item.text for item in kv.range(prefix="greeted/"))

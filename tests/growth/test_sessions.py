@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from raftkv.state.machine.sessions import SESSION_TTL_MS, Sessions
 from tests.growth.cost import RATIO_MAX, growth
 
 
+@pytest.mark.long
 def test_sessions_that_expire_together_take_linear_time() -> None:
     def prepare(count: int) -> Callable[[], object]:
         sessions = Sessions(1)

@@ -127,6 +127,7 @@ TXNS = (
 )
 
 
+@pytest.mark.long
 def test_etcdctl_prints_the_same_as_with_etcd(node: Api, etcd: Api) -> None:
     ours, theirs = Ctl(node), Ctl(etcd)
     key = os.urandom(6).hex()

@@ -30,6 +30,7 @@ async def test_the_asyncio_client_has_an_empty_store_too(raftkv_async_client) ->
 """
 
 
+@pytest.mark.long
 def test_nodes_of_a_test_cluster_can_be_killed_cut_off_and_healed() -> None:
     with raftkv.testing.cluster(3) as c, c.connect() as kv:
         kv.put("k", "v")
@@ -48,6 +49,7 @@ def test_nodes_of_a_test_cluster_can_be_killed_cut_off_and_healed() -> None:
             assert its.get("k", default=None).text == "2"  # type: ignore[union-attr]
 
 
+@pytest.mark.long
 def test_leader_never_returns_a_cut_off_node() -> None:
     with raftkv.testing.cluster(3) as c:
         for _ in range(3):
@@ -68,6 +70,7 @@ def test_breaking_nodes_without_naming_them_is_refused() -> None:
         assert c.leader == "n1"
 
 
+@pytest.mark.long
 def test_the_pytest_fixtures_give_each_test_an_empty_store(pytester: pytest.Pytester) -> None:
     pytester.makeconftest('pytest_plugins = ["raftkv.testing.fixtures"]')
     pytester.makepyfile(USING)

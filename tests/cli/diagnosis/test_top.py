@@ -63,6 +63,7 @@ def test_q_ends_top_and_restores_the_terminal(cluster: LocalCluster) -> None:
     os.close(ours)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("busy_host")
 def test_top_without_a_terminal_prints_the_cluster_once(raftkv: Command, cluster: LocalCluster) -> None:
     leader = cluster.wait_for_leader()

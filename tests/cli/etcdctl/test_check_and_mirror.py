@@ -99,6 +99,7 @@ def wait_until_mirrored(kv: library.Client, expected: dict[bytes, bytes]) -> Non
         time.sleep(0.02)
 
 
+@pytest.mark.long
 def test_make_mirror_copies_existing_and_new_keys(etcd_pair: tuple[Etcd, Etcd]) -> None:
     source, destination = etcd_pair
     with library.connect(source.endpoint) as here, library.connect(destination.endpoint) as there:

@@ -216,6 +216,7 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
         yield server
 
 
+@pytest.mark.long
 def test_writes_print_the_same_as_with_etcdctl(etcd_pair: tuple[Etcd, Etcd], raftkv: Command) -> None:
     """Each tool has an empty server, so that revisions are equal, too."""
     theirs, ours = etcd_pair
@@ -248,6 +249,7 @@ def test_refused_requests_print_the_same_as_with_etcdctl(written: Etcd, raftkv: 
         assert words == expected.err.splitlines()[-1], arguments
 
 
+@pytest.mark.long
 def test_an_unreachable_endpoint_prints_the_same_tables_as_with_etcdctl(
     written: Etcd, dead_endpoint: str, raftkv: Command
 ) -> None:

@@ -183,6 +183,7 @@ class Full:
         return SimpleNamespace(revision=1)
 
 
+@pytest.mark.long
 def test_check_datascale_deletes_its_keys_after_an_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -118,6 +118,7 @@ def test_refused_snapshots_print_the_same_as_with_etcdctl(etcd: Etcd, raftkv: Co
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.long
 def test_snapshot_save_uses_the_first_endpoint_that_works(
     etcd: Etcd, raftkv: Command, dead_endpoint: str, tmp_path: Path
 ) -> None:

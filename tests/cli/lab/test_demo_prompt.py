@@ -39,6 +39,7 @@ def test_the_demo_prompt_runs_commands_until_exit(enter: Enter) -> None:
     assert output == "OK\nraftkv> greeting\nhello world\nraftkv> 1\nraftkv> "
 
 
+@pytest.mark.long
 def test_the_demo_prompt_measures_the_outage_after_a_kill(enter: Enter) -> None:
     output = enter("kill n1", "restart n1", "status", "check")
 

@@ -30,6 +30,7 @@ def start(servers: Servers, name: str, *flags: str, environment: dict[str, str] 
     )
 
 
+@pytest.mark.long
 def test_two_nodes_join_a_single_one_at_the_same_time_and_become_voters(servers):
     first = start(servers, "n1").ready()
     with raftkv.connect(first.endpoint) as kv:
@@ -75,6 +76,7 @@ def test_a_malformed_join_url_is_refused_in_one_line(servers):
     assert refusal.startswith("--join: ")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("login", ["", "root:wrong", "reader:secret"], ids=["no login", "wrong password", "not root"])
 def test_joining_without_the_login_of_root_names_the_variables(servers, raftkv, login):
     first = start(servers, "n1").ready()
@@ -92,6 +94,7 @@ def single(tmp_path_factory):
         yield start(started, "n1").ready()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "text"),
     [

@@ -38,6 +38,7 @@ def write_state(kv: raftkv.Client, name: str, *, attempt: int, is_done: bool) ->
     kv.put(name, bytes(RunState(1_700_000_000, attempt, is_done, 1)).decode())
 
 
+@pytest.mark.long
 def test_a_period_is_done_by_one_of_several_processes(kv: raftkv.Client, name: str) -> None:
     runs: queue.Queue[tuple[str, int]] = queue.Queue()
     with raftkv.connect(kv.endpoints) as other:
@@ -70,6 +71,7 @@ async def test_a_periodic_job_of_an_asyncio_client_is_a_coroutine(endpoint: str,
     assert log.text.startswith(f"{name}@")
 
 
+@pytest.mark.long
 async def test_a_periodic_job_of_an_asyncio_client_can_be_a_plain_function(endpoint: str, name: str) -> None:
     attempts: asyncio.Queue[int] = asyncio.Queue()
     async with (

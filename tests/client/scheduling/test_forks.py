@@ -61,6 +61,7 @@ def output_of(code: str, endpoint: str) -> list[str]:
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=PROGRAM_S, check=True).stdout.split()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["sys.exit()", "pass", "raise OSError"])
 def test_a_child_that_leaves_the_block_of_a_job_does_not_end_the_job(node: str, end: str) -> None:
     assert output_of(CHILD_LEAVES_THE_BLOCK.format(end=end), node) == ["True", "0"]

@@ -30,6 +30,7 @@ def name() -> str:
     return uuid.uuid4().hex
 
 
+@pytest.mark.long
 def test_one_worker_takes_jobs_in_order(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     added = [queue.put(str(number)) for number in range(250)]
@@ -118,6 +119,7 @@ def test_a_job_returns_when_its_worker_ends(kv: raftkv.Client, name: str) -> Non
     assert first.lost.is_set()
 
 
+@pytest.mark.long
 def test_the_jobs_of_a_forgotten_queue_object_return(kv: raftkv.Client, name: str) -> None:
     kv.queue(name).put("render")
 
@@ -158,6 +160,7 @@ def test_a_job_can_take_from_a_stock(kv: raftkv.Client, name: str) -> None:
     assert queue.count() == 1
 
 
+@pytest.mark.long
 def test_a_job_that_fails_is_tried_again_later(kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture) -> None:
     queue = kv.queue(name)
     queue.put("mail")
@@ -257,6 +260,7 @@ async def test_a_get_with_a_short_timeout_uses_up_no_attempt(
     assert jobs[0].attempt == 1
 
 
+@pytest.mark.long
 async def test_a_job_that_awaits_a_cancelled_task_does_not_end_its_worker(endpoint: str, name: str) -> None:
     attempts = []
     async with asyncio.timeout(WAIT_S), raftkv.aio.connect(endpoint) as kv:

@@ -7,6 +7,8 @@ import queue
 import threading
 from pathlib import Path
 
+import pytest
+
 import raftkv
 from tests.server.process import servers_in
 from tests.support import PROGRAM_S
@@ -14,6 +16,7 @@ from tests.support import PROGRAM_S
 TTL_S = 1
 
 
+@pytest.mark.long
 def test_shared_work_continues_after_an_outage(tmp_path: Path) -> None:
     terms: queue.Queue[int] = queue.Queue()
     runs: queue.Queue[str] = queue.Queue()

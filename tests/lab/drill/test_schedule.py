@@ -78,6 +78,7 @@ def test_only_one_of_two_schedulers_drills_and_all_nodes_record_the_time(tmp_pat
     assert sum("transfer 1: no write for" in text for text in told) == 1, told
 
 
+@pytest.mark.long
 def test_a_scheduled_drill_includes_members_added_since_its_start(tmp_path: Path) -> None:
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         leader = cluster.up()

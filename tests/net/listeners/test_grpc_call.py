@@ -139,6 +139,7 @@ async def test_two_thousand_idle_connections_are_closed_and_block_no_other(monke
             assert await call(b"after", timeout=WAIT_S, wait_for_ready=True) == b"after"
 
 
+@pytest.mark.long
 async def test_connections_without_a_tls_handshake_are_closed_and_block_no_other(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -368,6 +368,7 @@ def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http1, "KEEPALIVE_S", 0.6)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_short_times")
 async def test_an_idle_http_connection_is_closed() -> None:
     async with served(echo) as port:

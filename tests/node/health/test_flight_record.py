@@ -6,6 +6,8 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
+import pytest
+
 from raftkv.node.health.flight_record import BURST, PAUSE_MAX_S, QUIET_S, FlightRecord, head_of
 from raftkv.raft import HeartbeatRequest, RoleName, SoftState
 from raftkv.raft.trace import Campaigned, Cause, Loss, Obstacle, Refusal, SteppedDown, TieRemains, VoteAnswered
@@ -174,6 +176,7 @@ def test_only_long_stalls_are_recorded() -> None:
     assert [(event["kind"], event["lag_ms"]) for event in bench.events] == [("held-up", 1200)]
 
 
+@pytest.mark.long
 def test_repeated_events_are_recorded_ever_more_rarely() -> None:
     bench = Bench()
     refused = VoteAnswered(3, 9, is_pre_vote=True, refusal=Refusal.HAS_LEADER, leader=2)

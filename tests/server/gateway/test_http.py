@@ -126,6 +126,7 @@ def test_an_http_client_that_expects_100_continue_gets_it(both: Both, server: st
     assert answer.startswith(b"HTTP/1.1 200 OK\r\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["HTTP/1.1", "HTTP/2"])
 def test_every_route_supports_100_continue(ours: Http, version: str) -> None:
     """RFC 9110, section 10.1.1. The body is never sent, so that nothing is executed."""
@@ -159,6 +160,7 @@ def test_an_oversized_http_body_is_refused_without_100_continue(ours: Http) -> N
     assert answer.startswith(b"HTTP/1.1 429 ")
 
 
+@pytest.mark.long
 def test_an_endless_chunked_body_is_refused_at_the_size_limit(ours: Http) -> None:
     host, port = ours.address.split(":")
     chunk = b"10000\r\n" + b" " * 0x10000 + b"\r\n"

@@ -6,6 +6,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import raftkv
 from tests.server.gateway.http import Http
 from tests.server.process import servers_in
@@ -14,6 +16,7 @@ from tests.support import wait_for
 NAMES = ("n1", "n2")
 
 
+@pytest.mark.long
 def test_members_listed_over_json_have_their_json_urls(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         peers, grpc, http = ([f"http://127.0.0.1:{port}" for port in servers.ports(2)] for _ in range(3))

@@ -72,6 +72,7 @@ def test_a_node_without_a_quorum_is_live_but_not_ready(servers: Servers) -> None
     assert refused.json["code"] in (14, 4)
 
 
+@pytest.mark.long
 def test_the_cluster_version_is_reported_without_a_leader() -> None:
     """Patroni ignores a node that does not report it."""
     with LocalCluster.temporary(nodes=3, proxy=False, gateway=True) as cluster:

@@ -49,6 +49,7 @@ def test_a_node_serves_http_on_several_urls(shared: tuple[Servers, Serving, list
     assert second.post("/v3/kv/range", {"key": b64(b"k")}).json["count"] == "1"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flag", ["--listen-client-http-urls", "--listen-metrics-urls"])
 def test_an_http_port_in_use_stops_the_start_with_one_line(
     shared: tuple[Servers, Serving, list[Http]], flag: str

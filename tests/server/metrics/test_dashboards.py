@@ -8,6 +8,8 @@ import re
 import urllib.request
 from pathlib import Path
 
+import pytest
+
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.support import wait_for
@@ -67,6 +69,7 @@ def totals(endpoint: str) -> dict[str, float]:
     return sums
 
 
+@pytest.mark.long
 def test_every_metric_of_etcds_dashboards_is_there_and_moves(tmp_path: Path) -> None:
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()

@@ -122,6 +122,7 @@ OPERATIONS: dict[str, tuple[str, object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("path", "request_"), OPERATIONS.values(), ids=OPERATIONS.keys())
 def test_metrics_count_operations_as_etcd(both: Both, path: str, request_: object) -> None:
     names = [f"etcd_mvcc_{kind}_total" for kind in ("put", "delete", "range", "txn")]

@@ -87,6 +87,7 @@ def test_the_page_accepts_a_login_in_its_address(browser: Browser, guarded: str)
     browser.see("#keys li", "secret")
 
 
+@pytest.mark.long
 def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Path) -> None:
     """The page continues on another member when its own has died."""
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:

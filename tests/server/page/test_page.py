@@ -35,6 +35,7 @@ def page_of(cluster: LocalCluster, name: str) -> str:
     return f"http://{cluster.endpoint(name)}/"
 
 
+@pytest.mark.long
 def test_the_page_shows_the_leader_and_escapes_stored_text(
     cluster: LocalCluster, browser: Browser, kv: raftkv.Client
 ) -> None:
@@ -100,6 +101,7 @@ def test_the_page_restores_a_deleted_key(cluster: LocalCluster, browser: Browser
     assert found.text == "second"
 
 
+@pytest.mark.long
 def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, kv: raftkv.Client) -> None:
     """The page is served by the leader itself, and continues on another member."""
     while True:
@@ -122,6 +124,7 @@ def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, k
     browser.see("#spare", r"1\s+more may fail")
 
 
+@pytest.mark.long
 def test_the_page_shows_the_links_of_a_cut_off_node(cluster: LocalCluster, browser: Browser, kv: raftkv.Client) -> None:
     leader = cluster.wait_for_leader()
     follower = next(name for name in cluster.names if name != leader)

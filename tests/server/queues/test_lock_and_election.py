@@ -248,6 +248,7 @@ def _lock_without_deadline(channel: grpc.Channel, client: QueueClient) -> Any:
     return lock.future(lock_pb2.LockRequest(name=client.prefix + b"lock", lease=client.lease("b")))
 
 
+@pytest.mark.long
 def test_a_lock_request_that_repeats_a_cancelled_one_keeps_the_lock(
     ours: QueueClient, threads: ThreadPoolExecutor
 ) -> None:

@@ -49,6 +49,7 @@ def test_authentication_is_off_by_default(node: Api) -> None:
     assert status.header.member_id
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)")
 def test_etcdctl_prints_the_same_for_auth_commands_as_with_etcd(node: Api, etcd: Api) -> None:
     ours, theirs = Ctl(node), Ctl(etcd)

@@ -158,6 +158,7 @@ def test_a_new_watch_gets_no_event_of_an_earlier_acknowledged_write(node: Api) -
             assert stream.next().canceled
 
 
+@pytest.mark.long
 def test_a_new_watch_starts_after_writes_acknowledged_by_other_nodes(nodes: dict[str, Api]) -> None:
     key = uuid.uuid4().hex.encode()
     streams = {name: WatchStream(api) for name, api in nodes.items()}
@@ -181,6 +182,7 @@ def test_a_malformed_watch_request_ends_only_its_own_stream(node: Api) -> None:
         assert other.created(b"a").created
 
 
+@pytest.mark.long
 def test_a_watch_that_requires_a_leader_fails_without_one(servers: Servers) -> None:
     """Not at once: otherwise a failover would end the watches of clients that connect during it."""
     # It waits three election timeouts before it refuses: long enough for a busy host to notice.
@@ -197,6 +199,7 @@ def test_a_watch_that_requires_a_leader_fails_without_one(servers: Servers) -> N
     api.close()
 
 
+@pytest.mark.long
 def test_a_watch_that_requires_a_leader_ends_when_the_leader_is_lost() -> None:
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:
         cluster.up()
@@ -244,6 +247,7 @@ def resident_mib(pid: int) -> float:
     return int(found[1]) / 1024
 
 
+@pytest.mark.long
 def test_events_for_a_watch_client_that_never_reads_are_limited_in_memory(servers: Servers) -> None:
     server = servers.start().ready()
     api, idle = Api(server.endpoint), Api(server.endpoint)
@@ -268,6 +272,7 @@ def test_events_for_a_watch_client_that_never_reads_are_limited_in_memory(server
     idle.close()
 
 
+@pytest.mark.long
 def test_one_node_serves_ten_thousand_watches(servers: Servers) -> None:
     api = Api(servers.start().ready().endpoint)
     with watching(api) as stream:

@@ -49,6 +49,7 @@ def test_a_seed_produces_the_same_trace_in_another_process() -> None:
         assert int(there.stdout) == here.fingerprint
 
 
+@pytest.mark.long
 def test_simulated_runs_contain_elections_writes_and_snapshots() -> None:
     """A run in which nothing happens would prove nothing."""
     results = [result for seed in range(40) if isinstance(result := run_seed(1, seed), Result)]

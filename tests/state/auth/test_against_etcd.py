@@ -79,6 +79,7 @@ WHILE_ON: tuple[Call, ...] = (
 )
 
 
+@pytest.mark.long
 def test_auth_requests_get_etcds_answers(ours: Side, theirs: Side) -> None:
     def alike(name: str, fields: dict[str, Any], by: str = "") -> None:
         answers = [plain(side.auth(name, by, **fields)) for side in (theirs, ours)]
@@ -138,6 +139,7 @@ KV = (
 )
 
 
+@pytest.mark.long
 def test_key_permissions_are_enforced_as_in_etcd(ours: Side, theirs: Side) -> None:
     for side in (ours, theirs):
         grants = (

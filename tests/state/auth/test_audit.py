@@ -41,6 +41,7 @@ def with_bob(servers: Servers, path: Path) -> Side:
     return side
 
 
+@pytest.mark.long
 def test_the_audit_log_has_writes_refusals_and_logins_but_no_secrets(servers: Servers, tmp_path: Path) -> None:
     """GHSA-vjg6-93fv-qv64: the log did not name the user who was refused."""
     path = tmp_path / "audit"
@@ -78,6 +79,7 @@ def test_the_audit_log_has_writes_refusals_and_logins_but_no_secrets(servers: Se
     assert "s-password" not in path.read_text()
 
 
+@pytest.mark.long
 def test_the_audit_log_distinguishes_the_caller_from_the_changed_user(servers: Servers, tmp_path: Path) -> None:
     path = tmp_path / "audit"
     side = with_bob(servers, path)

@@ -50,6 +50,7 @@ def survivor() -> Iterator[Side]:
         side.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "exit_code", "text"),
     [
@@ -113,6 +114,7 @@ def test_a_refused_watch_does_not_end_the_other_watches_without_a_quorum(survivo
         assert stream.created(b"bob/2").cancel_reason == ""
 
 
+@pytest.mark.long
 def test_a_removed_user_reads_old_data_at_a_cut_off_member_and_nothing_once_it_is_back() -> None:
     with LocalCluster.temporary(nodes=3) as cluster:
         cluster.up()
@@ -136,6 +138,7 @@ def test_a_removed_user_reads_old_data_at_a_cut_off_member_and_nothing_once_it_i
         there.close()
 
 
+@pytest.mark.long
 def test_a_member_that_was_cut_off_for_a_moment_accepts_a_new_token() -> None:
     with LocalCluster.temporary(nodes=3) as cluster:
         cluster.up()

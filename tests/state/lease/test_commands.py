@@ -276,6 +276,7 @@ def test_one_clock_entry_deletes_a_bounded_number_of_keys(machine: StateMachine)
     assert ids(machine) == []
 
 
+@pytest.mark.long
 def test_expiring_a_lease_does_not_scan_all_leases(machine: StateMachine) -> None:
     """Expiring or renewing a lease takes as many steps in LMDB as with a single lease."""
     apply(machine, grant(1, 10), grant(2, 11))

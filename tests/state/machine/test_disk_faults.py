@@ -74,6 +74,7 @@ def run_with_fault(script: str, state: Path, fault: str) -> tuple[int, str]:
     return done.returncode, reported + done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "call", [("pwrite64", 1), ("pwrite64", 9), ("pwrite64", 2), ("pwrite64", 16), ("fdatasync", 1), ("fdatasync", 5)]
 )
@@ -110,6 +111,7 @@ def test_a_failed_sync_never_counts_as_a_commit(tmp_path: Path, call: int) -> No
     machine.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("call", "index"),
     [

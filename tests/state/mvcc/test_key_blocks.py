@@ -92,6 +92,7 @@ def test_a_repeated_page_does_not_count_the_keys_after_it_again(store: Store) ->
     assert rpc.RangeResponse.FromString(read_range(store, page)).count == 5001
 
 
+@pytest.mark.long
 def test_finding_the_first_key_skips_many_deleted_ones_cheaply(store: Store) -> None:
     first = rpc.RangeRequest(key=b"k", range_end=b"l", limit=1)
     for number in range(5000):
