@@ -150,8 +150,8 @@ def _check_reach(urls: Sequence[str], others: Sequence[str]) -> None:
 async def check_address(
     url: str, calls: OwnCalls, tls: Tls | None, *, is_listed: bool, waits_for: Callable[[str], object]
 ) -> None:
-    """Check that a URL leads to this host, by connecting to the URL. A URL in the list of hosts is accepted even if
-    nothing responds there. A host behind address translation (NAT) might be unable to reach its own public address.
+    """Connect to a URL to check that it leads to this host. If nothing responds, a URL in the list of hosts is still
+    accepted, because a host behind NAT might not reach its own public address.
 
     Raises:
         ConfigError: another member responds, or nothing responds and the URL is not in the list of hosts.

@@ -61,7 +61,7 @@ class Screen:
         self._events = events
 
     def add_records(self, records: Sequence[Record]) -> None:
-        """Find the latest failovers in the members' flight records. `draw` shows these failovers."""
+        """Keep the latest failovers from the members' flight records, for `draw`."""
         self.has_news = False
         self._failovers = failovers(merge(records))[-FAILOVERS_SHOWN:]
 

@@ -132,7 +132,7 @@ class TakenJob:
         if error is None or self._is_over:
             return False
         # A CancelledError in a worker that was not cancelled comes from a task that the block has awaited. It counts as
-        # a failure of the job, which would otherwise silently end every worker that takes it.
+        # a failure of the job. Otherwise, this job would silently end every worker that takes it.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
             log.error("%r has failed", self, exc_info=error)
             await self._return(partial(self._put_back, repr(error)))

@@ -3,9 +3,9 @@
     call ─► table of expected answers ◄── answers, as they arrive
       └───► unsent, while the server has no room ═► server
 
-A message on an open stream takes client and server less than half the time of a separate call. If a batch times out,
-its answer is ignored and the stream continues. When the stream ends, all waiting batches fail with the reason, and
-those that were not sent count as not applied.
+For both client and server, a message on an open stream costs less than half as much time as a separate call. If a batch
+times out, its answer is ignored and the stream continues. When the stream ends, all waiting batches fail with the
+reason, and those that were not sent count as not applied.
 
 No batch is sent before the server has accepted the stream. Acceptance proves that the server supports batches, so if
 the stream ends later, that is always a failure.

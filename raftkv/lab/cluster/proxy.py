@@ -139,7 +139,7 @@ class Link:
             self._dial(side)
 
     def forget(self, side: Side) -> None:
-        """Remove a closed connection from the connections of this link, if it is one of them."""
+        """Stop tracking a closed connection."""
         self._waiting.discard(side)
         self._joined.discard(side)
 

@@ -150,7 +150,7 @@ class Requests:
     def refuse(self, is_refusing: bool) -> None:
         """Refuse requests while the node is cut off, because another node might answer at once.
 
-        The outcome is UNKNOWN for those that were already proposed, and NOT_APPLIED for the others.
+        Waiting requests fail, too: proposed writes with the outcome UNKNOWN, and all others with NOT_APPLIED.
         """
         self._is_refusing = is_refusing
         if is_refusing:

@@ -54,7 +54,7 @@ class CompactionPace:
         self._owed += RECORDS_PER_RECORD * records
 
     def looked_at(self, records: int) -> None:
-        """Subtract `records` from the number of overdue records, because compaction checks that many in a slice."""
+        """Count this number of compacted records as checked, so that they are no longer overdue."""
         self._owed = max(0.0, self._owed - records)
 
     def before_job(self, remove_slice: Callable[[], bool], *, is_compacted: bool) -> bool:

@@ -14,7 +14,7 @@ from raftkv.state.mvcc.store import Store
 class ReadJudge:
     """Checks whether callers may read keys of one store.
 
-    All methods raise PermissionDenied, InvalidArgument or Unauthenticated; see `UserTable.rights_of`.
+    A failed check raises PermissionDenied, or the error of `UserTable.rights_of` if the login is missing or outdated.
     """
 
     def __init__(self, store: Store, users: Callable[[], UserTable]) -> None:

@@ -5,9 +5,9 @@
 Each member of the queue behind a lock asks for the last key that was created before its own
 (`raftkv.pb.key_queue_requests`). If each request read the whole queue, n members would need n² steps.
 
-The first such search in a long range caches its keys, and every write updates them. Like `key_blocks`, the cache is
-computed from the index, never stored, and emptied when the state is loaded again. It can differ between nodes, so the
-result of a log entry must not depend on it.
+The first such search in a long range caches the keys of this range, and later writes keep the cache current. Like
+`key_blocks`, it is computed from the index, never stored, and emptied when the state is loaded again. It can differ
+between nodes, so the result of a log entry must not depend on it.
 """
 
 from __future__ import annotations

@@ -130,7 +130,7 @@ class Store:
         """Number of records that were written and removed since this node started."""
         self._changes = 0
         self._deferred = 0
-        """Deletions of the current write that do not count in `records_written` yet, because they are deferred."""
+        """Number of tombstones of the current write that are written later. `records_written` lacks them until then."""
         self._set_hash = 0
         self._pins: dict[object, int] = {}
         """Revisions of reads in progress, whose records compaction keeps. Each update of this dictionary is a single
