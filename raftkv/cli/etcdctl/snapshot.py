@@ -5,12 +5,15 @@
 
 from __future__ import annotations
 
+import errno
 import signal
+import sys
+import tempfile
 from collections.abc import Generator, Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import click
 
@@ -22,10 +25,12 @@ from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.errors import DataLoss, DeadlineExceeded, RequestError
 from raftkv.pb import paths
 
+STDOUT = Path("-")
 REVISIONS_MAX = 10**15
 SAVE_EXAMPLES = """
 raftkv --endpoints 10.0.0.1:2379 snapshot save backup.db
 raftkv snapshot save --data-dir n1.raftkv backup.db        save the data of a stopped server
+raftkv snapshot save - | gzip > backup.db.gz
 """
 STATUS_EXAMPLES = "raftkv snapshot status backup.db -w table\n"
 RESTORE_EXAMPLES = """
@@ -50,22 +55,33 @@ snapshot = LazyGroup(
     help="Save a snapshot from DIR, the data directory of a stopped server, instead of a running server.",
 )
 def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
-    """Save a snapshot of one server to FILE, and check its digest. An incomplete file is removed.
+    """Save a snapshot of one server to FILE, and check its digest. An incomplete file is removed. If FILE is -, the
+    snapshot is written to stdout, and only the exit code tells whether it is complete.
 
     Of several endpoints, the first that can send a snapshot is used, and members with a leader come first. With
     --data-dir, the snapshot has every write that the stopped server has stored, including its log.
     """
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete file.
     path = Path(arguments[0])
+    if path == STDOUT and sys.stdout.isatty():
+        raise bad_arguments("a snapshot is not written to a terminal; allowed: a file name, or - with a pipe")
     version = ""
-    with _file_errors(path):
+    with nullcontext() if path == STDOUT else _file_errors(path):
         if data_dir:
             _save_stopped(path, Path(data_dir))
         else:
             version = _save_running(path, settings)
+    if path == STDOUT:
+        return
     click.echo(f"Snapshot saved at {path}")
     if version:
         click.echo(f"Server version {version}")
+
+
+def _destination(path: Path) -> AbstractContextManager[BinaryIO]:
+    from raftkv.client.snapshot_file import written_whole
+
+    return nullcontext(sys.stdout.buffer) if path == STDOUT else written_whole(path)
 
 
 def _save_running(path: Path, settings: Settings) -> str:
@@ -94,15 +110,20 @@ def _staleness(settings: Settings) -> tuple[int, int]:
 
 def _download(path: Path, settings: Settings) -> str:
     """Save a snapshot from a single endpoint. Returns the server's version, if it sends one."""
-    from raftkv.client.snapshot_file import SnapshotFile, written_whole
+    from raftkv.client.snapshot_file import SnapshotFile
 
-    with written_whole(path) as file, closing(_pieces(settings)) as responses:
+    with _destination(path) as file, closing(_pieces(settings)) as responses:
         whole = SnapshotFile(file)
         version = ""
-        for response in responses:
-            whole.write(response.blob)
-            version = response.version
-        whole.finish()
+        try:
+            for response in responses:
+                whole.write(response.blob)
+                version = response.version
+            whole.finish()
+        except RequestError as error:
+            if path == STDOUT and whole.size:  # Another endpoint cannot continue what was written.
+                raise Failure(f"the snapshot on stdout is incomplete: {error.message}") from None
+            raise
         return version
 
 
@@ -123,10 +144,10 @@ def _pieces(settings: Settings) -> Generator[Any, None, None]:
 
 def _save_stopped(path: Path, data_dir: Path) -> None:
     """Save a snapshot from the files of a stopped server."""
-    from raftkv.client.snapshot_file import written_whole
     from raftkv.server.startup.restoring import snapshot_of_member
 
-    with written_whole(path) as file, snapshot_of_member(data_dir, path.parent) as pieces:
+    scratch = Path(tempfile.gettempdir()) if path == STDOUT else path.parent
+    with _destination(path) as file, snapshot_of_member(data_dir, scratch) as pieces:
         file.writelines(pieces)
 
 
@@ -139,6 +160,10 @@ def _file_errors(path: Path) -> Iterator[None]:
         raise
     except OSError as error:
         what = (error.strerror or str(error)).lower()
+        if path.exists() and error.errno == errno.EINVAL:
+            raise Failure(f"{path} is not a regular file; allowed: a file, or - for stdout", Exit.CANCELED) from None
+        if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO):
+            raise Failure(f"could not write {path}: {what}", Exit.CANCELED) from None
         raise Failure(f"could not open {path}.part (open {path}.part: {what})", Exit.CANCELED) from None
     except DataLoss as error:
         raise Failure(error.message, Exit.CANCELED) from None
@@ -271,6 +296,7 @@ def _existing(text: str, what: str) -> Path:
     """Return the path of an existing file, or raise Failure with the error message of etcdctl."""
     path = Path(text)
     if not path.is_file():
-        reason = "is a directory" if path.is_dir() else "no such file or directory"
+        reason = "not a regular file" if path.exists() else "no such file or directory"
+        reason = "is a directory" if path.is_dir() else reason
         raise Failure(f"{what} {text}: {reason}")
     return path

@@ -28,6 +28,13 @@ _MAGIC = b"RKVEXPT1"
 _TRAILER = struct.Struct(">8sQ")
 _BLOCK_BYTES = 512
 _LMDB_MAGIC = struct.pack("<I", 0xBEEFC0DE)
+_PACKERS = {
+    b"\x1f\x8b\x08": "gzip",
+    b"\x28\xb5\x2f\xfd": "zstd",
+    b"\xfd7zXZ": "xz",
+    b"BZh": "bzip2",
+    b"PK\x03\x04": "zip",
+}
 _MAGIC_AT = 16
 """Offset of the magic number in the files of both LMDB and bbolt."""
 
@@ -90,9 +97,12 @@ def read_export(path: Path, *, skip_hash_check: bool = False) -> Export:
         StorageError: the file cannot be read.
     """
     with disk_errors(f"cannot open {path}"), path.open("rb") as file:
-        magic = file.read(_MAGIC_AT + len(_LMDB_MAGIC))[_MAGIC_AT:]
+        head = file.read(_MAGIC_AT + len(_LMDB_MAGIC))
+        magic = head[_MAGIC_AT:]
         size = file.seek(0, 2)
         if magic not in (_LMDB_MAGIC, bbolt_file.MAGIC):
+            if packer := next((name for start, name in _PACKERS.items() if head.startswith(start)), None):
+                raise CorruptionError(f"{path} is compressed with {packer}; unpack it first")
             raise CorruptionError(f"{path} is not a raftkv snapshot, nor one of etcd")
         has_digest = size % _BLOCK_BYTES == DIGEST_BYTES
         if not skip_hash_check:

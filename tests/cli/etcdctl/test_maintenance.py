@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gzip
+import hashlib
 import re
 import socket
 import subprocess
@@ -13,9 +15,10 @@ import grpc
 import pytest
 
 from raftkv.cli.printers import SavedSnapshot, Style, render
-from raftkv.errors import DeadlineExceeded
+from raftkv.errors import DeadlineExceeded, Unavailable
 from raftkv.net.caller import Caller
 from raftkv.pb import rpc_pb2
+from raftkv.pb.rpc_pb2 import SnapshotResponse
 from tests.cli.conftest import Command, Etcd, etcdctl
 from tests.support import wait_for
 
@@ -132,6 +135,36 @@ def test_snapshot_save_uses_the_first_endpoint_that_works(
     refusal = f"{dead_endpoint}: connection refused"
     assert failed.err == f"Error: no server has delivered a snapshot: {refusal}; {refusal}\n".encode()
     assert [file.name for file in tmp_path.iterdir()] == ["saved.db"]
+
+
+def test_snapshot_save_writes_only_the_snapshot_to_stdout(etcd, raftkv, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    saved = raftkv("--endpoints", etcd.endpoint, "snapshot", "save", "-")
+
+    assert (saved.code, list(tmp_path.iterdir())) == (0, [])
+    assert hashlib.sha256(saved.out[:-32]).digest() == saved.out[-32:]
+
+
+def test_snapshot_save_appends_no_second_snapshot_to_a_broken_one_on_stdout(etcd, raftkv, monkeypatch):
+    def broken(_):
+        yield SnapshotResponse(blob=b"half")
+        raise Unavailable("connection lost")
+
+    monkeypatch.setattr("raftkv.cli.etcdctl.snapshot._pieces", broken)
+
+    saved = raftkv("--endpoints", f"{etcd.endpoint},{etcd.endpoint}", "snapshot", "save", "-")
+
+    assert (saved.code, saved.out) == (1, b"half")
+    assert b"incomplete" in saved.err
+
+
+def test_snapshot_commands_name_unusual_files_as_such(raftkv, dead_endpoint, tmp_path):
+    (tmp_path / "backup.gz").write_bytes(gzip.compress(bytes(100)))
+
+    assert b"is compressed with gzip" in raftkv("snapshot", "status", str(tmp_path / "backup.gz")).err
+    assert b"not a regular file" in raftkv("snapshot", "status", "/dev/null").err
+    assert b"or - for stdout" in raftkv("--endpoints", dead_endpoint, "snapshot", "save", "/dev/null").err
 
 
 def test_etcdctl_accepts_a_snapshot_of_etcd_saved_by_raftkv(etcd: Etcd, raftkv: Command, tmp_path: Path) -> None:
