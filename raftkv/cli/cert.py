@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import re
 from datetime import timedelta
+from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,6 +17,10 @@ from raftkv.cli.options import Duration, given, shared_option
 
 if TYPE_CHECKING:
     from raftkv.cli.certificate_directory import CertificateDirectory
+
+NAME_BYTES_MAX = 64
+"""The limit of a common name (RFC 5280, appendix A)."""
+_DNS_NAME = re.compile(r"(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 
 DIRECTORY = (
     shared_option(
@@ -79,6 +86,16 @@ def create(ctx: click.Context, members: tuple[str, ...], clients: tuple[str, ...
         hosts[name] = [host.strip("[] ") for host in addresses.split(",") if host.strip("[] ")]
         if not hosts[name]:
             raise bad_arguments(f"{member!r} names no host; allowed: NAME=HOST[,HOST...]")
+        for host in hosts[name]:
+            if not _is_host(host):
+                raise bad_arguments(
+                    f"{host!r} is not a host; allowed: an IP address or a DNS name in ASCII, without a port"
+                )
+    for name in (*hosts, *clients):
+        if len(os.fsencode(name)) > NAME_BYTES_MAX:
+            raise bad_arguments(
+                f"the name {name!r} is too long for a certificate; allowed: up to {NAME_BYTES_MAX} bytes"
+            )
     files = _directory(ctx)
     is_new = not (files.path / AUTHORITY).exists()
     for name, addresses_of in hosts.items():
@@ -124,6 +141,14 @@ def replace_authority(ctx: click.Context, finish: bool) -> None:
     else:
         files.replace_authorities()
         click.echo(f"Both CAs are trusted. Copy the files in {files.path} to their hosts, then: raftkv cert renew")
+
+
+def _is_host(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return len(text) <= 253 and bool(_DNS_NAME.fullmatch(text))
+    return True
 
 
 def _directory(ctx: click.Context) -> CertificateDirectory:

@@ -90,6 +90,14 @@ def test_a_mistake_is_one_line(tmp_path: Path, raftkv: Command, words: list[str]
     assert told in refused.err.decode()
 
 
+@pytest.mark.parametrize("wrong", ["n2=10.0.0.2:2380", "n2=https://10.0.0.3", "n2=bücher.example", f"{'n' * 70}=a"])
+def test_no_certificate_is_created_if_a_host_or_a_name_is_invalid(tmp_path, raftkv, wrong):
+    done = raftkv("cert", "create", "--dir", str(tmp_path / "certs"), "n1=[::1],*.example.com,a_b", wrong)
+
+    assert (done.code, done.err.count(b"\n"), list(tmp_path.iterdir())) == (128, 1, [])
+    assert wrong.encode()[3:20] in done.err
+
+
 def test_replacing_the_authority_twice_keeps_all_certificates_valid(tmp_path: Path) -> None:
     files = CertificateDirectory(tmp_path)
     files.add_member("n1", ["10.0.0.1"])
