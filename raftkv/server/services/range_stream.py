@@ -9,7 +9,7 @@ show the store at the same revision. The last message also contains the header a
 A stream ends with an error if its revision is compacted or users or roles change before everything is read, as in etcd.
 A stream that is read slowly does not keep compacted revisions on the disk.
 
-Source: etcd 3.7. In etcd, each message of a `RangeStream` has at least ten keys, whatever their size.
+Source: etcd 3.7.
 """
 
 from __future__ import annotations

@@ -289,7 +289,9 @@ def _found_pieces(store: Store, found: list[Found], *, keys_only: bool) -> Itera
 def _value_pieces(store: Store, keys: list[bytes], versions: list[bytes], *, keys_only: bool) -> Iterator[bytes]:
     """Yield the encoded `kvs` fields of a range response, in pieces of limited size."""
     if keys_only:
-        yield _fields(list(map(_without_value, keys, versions)))
+        at_once = max(1, SLICE_BYTES // max(map(len, keys), default=1))
+        for start in range(0, len(keys) or 1, at_once):
+            yield _fields(list(map(_without_value, keys[start : start + at_once], versions[start : start + at_once])))
         return
     while True:
         values = store.values(versions, SLICE_BYTES)

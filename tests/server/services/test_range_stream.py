@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from pathlib import Path
 
 import grpc
@@ -110,6 +110,17 @@ async def test_the_header_is_in_the_last_message_wherever_a_step_ends(
     whole, _ = await merged(stream(one, ALL))
 
     assert len(whole.kvs) == whole.count == 250
+
+
+def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: Serving) -> None:
+    with closing(Api(alone.endpoint)) as api:
+        for number in range(5):
+            api.put(b"huge/%d" % number + bytes(1_400_000), b"")
+        request = rpc.RangeRequest(key=b"huge/", range_end=b"huge0", keys_only=True)
+
+        sizes = [len(raw) for raw in api.channel.unary_stream(paths.RANGE_STREAM)(request.SerializeToString())]
+
+    assert max(sizes) < GRPC_BYTES_MAX < sum(sizes)
 
 
 @pytest.mark.parametrize("seed", range(4))
