@@ -84,7 +84,8 @@ def parse_endpoints(
     for text in texts:
         if not isinstance(text, str):
             raise ConfigError(f"endpoint {text!r} is not a string; {_ALLOWED}")
-    parts = [part.strip() for text in texts for part in text.split(",") if part.strip()]
+    # Docker's --env-file keeps the quotes around a value.
+    parts = [bare for text in texts for part in text.split(",") if (bare := part.strip().strip("\"'"))]
     if not parts:
         raise ConfigError(f"no endpoints given; {_ALLOWED}")
     try:

@@ -55,6 +55,11 @@ def test_endpoint_formats_of_etcdctl_are_accepted(given: str, parsed: str) -> No
     assert parse_endpoints(given) == (parsed,)
 
 
+@pytest.mark.parametrize("quoted", ['"http://a:1,http://b:2"', "'a:1','b:2'"])
+def test_quotes_from_an_environment_file_are_ignored(quoted: str) -> None:
+    assert parse_endpoints(quoted) == ("a:1", "b:2")
+
+
 def test_a_login_in_an_endpoint_is_ignored_with_a_warning() -> None:
     """As by etcdctl 3.4.23."""
     with pytest.warns(UserWarning, match="give them separately"):

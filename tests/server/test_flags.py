@@ -184,6 +184,7 @@ def test_defaults_of_etcds_flags_are_accepted(configured: Callable[..., ServerCo
         ("--heartbeat-interval 20", {"heartbeat_interval_ms": 20, "election_timeout_ms": 300}),
         ("--election-timeout 120", {"heartbeat_interval_ms": 20, "election_timeout_ms": 120}),
         ("--election-timeout 1000", {"heartbeat_interval_ms": 50, "election_timeout_ms": 1000}),
+        ("--quota-backend-bytes 9200000000000000000", {"quota_backend_bytes": 2**40}),
         ("--quota-backend-bytes -1", {"quota_backend_bytes": 2**40}),
         ("--quota-backend-bytes 0x200000000", {"quota_backend_bytes": 2**33}),
         ("--quota-backend-bytes 8GB", {"quota_backend_bytes": 2**33}),

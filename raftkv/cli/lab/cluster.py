@@ -207,8 +207,8 @@ def status(as_json: bool, cluster: LocalCluster) -> None:
 @click.argument("names", nargs=-1, required=True, metavar="NODE...")
 @cluster_option
 def kill(names: tuple[str, ...], cluster: LocalCluster) -> None:
-    """Kill nodes with SIGKILL."""
-    cluster.kill(*names)
+    """Kill nodes with SIGKILL. NODE can be the word leader, also for stop, pause and restart."""
+    cluster.kill(*_nodes(cluster, names))
 
 
 @local.command()
@@ -216,7 +216,7 @@ def kill(names: tuple[str, ...], cluster: LocalCluster) -> None:
 @cluster_option
 def stop(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Stop nodes with SIGTERM. A leader transfers its leadership before it stops."""
-    cluster.stop(*names)
+    cluster.stop(*_nodes(cluster, names))
 
 
 @local.command()
@@ -224,7 +224,7 @@ def stop(names: tuple[str, ...], cluster: LocalCluster) -> None:
 @cluster_option
 def pause(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Pause nodes with SIGSTOP. A paused node keeps its connections open, but does not respond."""
-    cluster.pause(*names)
+    cluster.pause(*_nodes(cluster, names))
 
 
 @local.command()
@@ -242,11 +242,16 @@ def restart(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Restart nodes, and keep their data. Without NODE, start all nodes that are stopped."""
     absent = [name for name in cluster.names if cluster.pid(name) is None]
     if names:
-        cluster.restart(*names)
+        cluster.restart(*_nodes(cluster, names))
     elif absent:
         cluster.start(absent)
     else:
         raise click.ClickException("all nodes are running; name those to restart: " + " ".join(cluster.names))
+
+
+def _nodes(cluster: LocalCluster, names: tuple[str, ...]) -> list[str]:
+    """Replace the word `leader` by the leader's name."""
+    return list(dict.fromkeys(cluster.wait_for_leader() if name == "leader" else name for name in names))
 
 
 def _signed_in(cluster: LocalCluster) -> AbstractContextManager[None]:

@@ -13,6 +13,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from dataclasses import replace
+from shlex import quote
 from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.config import ServerConfig
@@ -160,7 +161,10 @@ async def _voters_kept(node: Node) -> int:
 def _check(config: ServerConfig, members: Sequence[Member]) -> None:
     """Check the name, the addresses and the ports first, so that no member is added that cannot start."""
     if any(member.name == config.name for member in members):
-        raise ConfigError(f"--name: {config.name} is a member already; allowed: a name that no other member has")
+        raise ConfigError(
+            f"--name: {config.name} is a member already; allowed: a name that no other member has. If that member is lost, "
+            f"run raftkv member replace {quote(config.name)} --peer-urls={','.join(config.peer_urls)}"
+        )
     others = [host_of(url) for member in members for url in member.peer_urls]
     if all(is_loopback(host_of(url)) for url in config.peer_urls) and not all(map(is_loopback, others)):
         raise ConfigError(

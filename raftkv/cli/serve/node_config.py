@@ -63,7 +63,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     if named and are_same_places(named, fields["initial_advertise_peer_urls"] or fields["listen_peer_urls"]):
         fields["initial_advertise_peer_urls"] = named
     quota = flags["quota_backend_bytes"]
-    fields["quota_backend_bytes"] = QUOTA_BYTES_MAX if quota < 0 else quota or QUOTA_BYTES
+    fields["quota_backend_bytes"] = QUOTA_BYTES_MAX if quota < 0 else min(quota, QUOTA_BYTES_MAX) or QUOTA_BYTES
     fields["auth_token_ttl_s"] = float(flags["auth_token_ttl"] or AUTH_TOKEN_TTL_S)
     if flags["debug"]:
         fields["log_level"] = "debug"
