@@ -79,8 +79,8 @@ log = logging.getLogger("raftkv.node")
 T = TypeVar("T")
 
 ADD_ANEW = (
-    "after --force-new-cluster on another member, this data might have writes that the cluster lacks. To use the machine "
-    "again, run raftkv data set-aside, and start it with --join"
+    "unless it has returned as a new member by itself, run raftkv data set-aside, and start it with --join. If another "
+    "member was started with --force-new-cluster, this data might have writes that the cluster lacks"
 )
 
 

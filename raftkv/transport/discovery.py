@@ -31,7 +31,7 @@ from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.failure_detection import is_refused
-from raftkv.transport.handshake import Histories, counts_as_removal
+from raftkv.transport.handshake import Histories, counts_as_removal, other_cluster
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer, peer_rpc, remaining_s
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -303,6 +303,4 @@ class Discovery:
 
 def _check_cluster(cluster_id: int, own: peer_pb2.Roster) -> None:
     if cluster_id != own.cluster_id:
-        raise FailedPrecondition(
-            f"cluster id {cluster_id:x}, this node is of cluster {own.cluster_id:x}", outcome=Outcome.NOT_APPLIED
-        )
+        raise FailedPrecondition(other_cluster(cluster_id, own.cluster_id), outcome=Outcome.NOT_APPLIED)

@@ -118,7 +118,7 @@ class Handshake:
                 f"the peer supports protocols {lowest} to {highest}, this node {PROTOCOL_LOWEST} to {PROTOCOL_HIGHEST}"
             )
         if not self.is_of_cluster(hello):
-            raise PeerError(f"cluster id {hello.cluster_id:x}, this node is of cluster {self._cluster_id:x}")
+            raise PeerError(other_cluster(hello.cluster_id, self._cluster_id))
         if hello.receiver != self._node_id:
             raise PeerError(f"the peer expects member {hello.receiver:x}, this is member {self._node_id:x}")
         if expected is not None and hello.sender != expected:
@@ -165,6 +165,14 @@ class Handshake:
 def version_known(hello: peer_pb2.Hello) -> int:
     """Return the highest cluster version that a peer supports."""
     return hello.cluster_version_highest or 1
+
+
+def other_cluster(caller: int, receiver: int) -> str:
+    """Return the refusal of a caller with another cluster ID. Both sides log it."""
+    return (
+        f"cluster id {caller:x} of the caller differs from {receiver:x} of the receiver: they were created with "
+        "different flags, or restored from different snapshots"
+    )
 
 
 def counts_as_removal(histories: Histories, claim: peer_pb2.Claim) -> bool:

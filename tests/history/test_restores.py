@@ -8,6 +8,7 @@ import pytest
 
 import raftkv
 from raftkv.state.machine import StateMachine
+from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
@@ -45,6 +46,7 @@ def test_a_member_with_another_first_state_is_refused(hosts, others):
         hosts.get(1, "menu", timeout_s=3)
     assert "cluster" in hosts.nodes[1].wait_for("refuse")
     assert [hosts.get(number, "menu") for number in (2, 3)] == [others] * 2
+    wait_for(lambda: "from the same snapshot" in hosts.cli("doctor", at=2, code=None), "the doctor's advice")
 
 
 @pytest.mark.usefixtures("backups")

@@ -187,7 +187,7 @@ def test_nodes_of_different_clusters_refuse_each_other_with_one_log_line(servers
     one, two = start(1).ready(), start(2).ready()
 
     refused, refuses = two.wait_for("refused a peer"), one.wait_for("refuses us")
-    assert "this node is of cluster" in refused
+    assert "of the caller differs from" in refused
     assert f"n2 at 127.0.0.1:{ports[1]} refuses us: cluster id" in refuses
     # When both have logged for whom they wait, n1 has connected several times.
     one.wait_for(f"cannot reach n2 (127.0.0.1:{ports[1]}): cluster id")

@@ -231,7 +231,7 @@ async def test_a_joining_node_gets_the_members_and_another_clusters_node_does_no
         roster = await ask_for_roster(address, peer_pb2.Roster())
 
         assert (roster.cluster_id, roster.index, roster.table, roster.claim.term) == (7, 5, one.roster.table, 1)
-        with pytest.raises(PeerError, match="this node is of cluster 7"):
+        with pytest.raises(PeerError, match="cluster id 8 of the caller differs from 7 of the receiver"):
             await ask_for_roster(address, peer_pb2.Roster(cluster_id=8))
         with pytest.raises(PeerError):
             await ask_for_roster(f"127.0.0.1:{free_port()}", peer_pb2.Roster())

@@ -48,6 +48,11 @@ def remedy(cluster: Cluster, member: Member) -> str:
 
 def link_remedy(cluster: Cluster, member: Member, trouble: str) -> str:
     """Return how to repair the connection to a running member that another member cannot reach."""
+    if "cluster id" in trouble:
+        return (
+            "restore all members from the same snapshot, with the same --initial-cluster flags. If some have accepted "
+            "writes, stop all of them and compare their revisions first: raftkv data status --data-dir DIR"
+        )
     # The member runs but refuses connections at this URL, so it must listen on another address.
     if "refused" in trouble.lower():
         url = f"{cluster.peer_scheme}://HOST:2380"
