@@ -12,6 +12,7 @@ import sys
 import pytest
 
 from tests.cli.conftest import Command, Etcd, etcdctl
+from tests.support import needs
 
 BAD_FLAGS = [
     (["get", "a", "--limit", "x"], "--limit", "0 to"),
@@ -238,6 +239,7 @@ def test_an_output_error_is_reported_in_one_line(words: list[str]) -> None:
     assert (process.returncode, err) == (1, b"Error: no space left on device\n")
 
 
+@needs("etcdctl")
 def test_global_flags_of_etcdctl_are_accepted_before_and_after_the_command(
     raftkv: Command, dead_endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,7 +28,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CertificateFiles
 from tests.cli.conftest import Command, Etcd, etcdctl, running_etcd
 from tests.server.process import Serving, servers_in
-from tests.support import free_port, wait_for
+from tests.support import free_port, needs, wait_for
 
 WAIT_S = 60.0
 REQUEST_BYTES = 100_000
@@ -251,6 +251,7 @@ def test_migrate_fails_if_users_cannot_be_copied(
     assert done.err.endswith(b"users and roles were not copied: the connection broke\n")
 
 
+@needs("etcd")
 def test_migrate_copies_from_an_etcd_with_a_certificate_of_its_own(
     tmp_path: Path, node: Serving, raftkv: Command
 ) -> None:

@@ -25,7 +25,7 @@ from raftkv.version import CLUSTER_VERSION
 from tests.cli.conftest import Command, Etcd, Outcome, etcdctl
 from tests.cli.etcdctl.test_differential import normalised
 from tests.cli.test_rpc import listening
-from tests.support import wait_for
+from tests.support import needs, wait_for
 
 URL, OTHER = "http://127.0.0.1:7001", "http://127.0.0.1:7002"
 
@@ -171,6 +171,7 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
         yield cluster
 
 
+@needs("etcdctl")
 def test_member_replace_replaces_a_dead_member(cluster: LocalCluster, raftkv: Command) -> None:
     dead = next(name for name in cluster.names if name != cluster.wait_for_leader())
     cluster.kill(dead)

@@ -11,7 +11,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.traffic import Traffic
-from tests.support import WAIT_S
+from tests.support import WAIT_S, needs
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +39,7 @@ def test_demo_traffic_reads_back_every_write_over_tls(cluster: LocalCluster) -> 
     assert verdict.acknowledged >= 100
 
 
+@needs("etcdctl")
 def test_etcdctl_connects_with_the_printed_tls_variables(cluster: LocalCluster) -> None:
     assert cluster.certificates is not None
     variables = {"ETCDCTL_ENDPOINTS": cluster.endpoint("n1"), "ETCDCTL_API": "3"}
