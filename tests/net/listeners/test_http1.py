@@ -383,9 +383,13 @@ async def test_slowly_sent_http_headers_get_no_extra_time() -> None:
     async with served(echo) as port, port.client(b"GET / HTTP/1.1\r\nX: ") as (reader, writer):
         while not reader.at_eof():
             writer.write(b"a")
-            with suppress(TimeoutError):
+            try:
                 async with asyncio.timeout(0.02):
                     assert await reader.read() == b""
+            except TimeoutError:
+                continue
+            except (ConnectionResetError, BrokenPipeError):
+                break  # The server has closed the connection just as another byte arrived.
 
 
 @pytest.mark.usefixtures("_short_times")
