@@ -7,14 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
-
-import click
 
 from raftkv.cli.clients import async_client_of, caller_of
 from raftkv.cli.exits import Failure
@@ -22,6 +19,7 @@ from raftkv.cli.goformat import quote
 from raftkv.cli.migrate.copying import WHOLE_MAX, Copy, revision_of
 from raftkv.cli.options import Settings
 from raftkv.cli.printers import Migrated
+from raftkv.cli.progress import Progress
 from raftkv.cli.signals import SIGNALS
 from raftkv.client import AsyncClient
 from raftkv.errors import FailedPrecondition, Outcome, PermissionDenied, RequestError
@@ -37,42 +35,6 @@ OPERATIONS_MAX = 128
 
 ROOT = "root"
 """The name of the role that always has all permissions."""
-
-SHOWN_S: Final = 0.5
-REPORTED_S: Final = 10.0
-"""Interval, in seconds, between two progress lines if stderr is not a terminal."""
-_CLEAR: Final = "\r\x1b[K"
-
-
-class Progress:
-    """Prints messages and progress on stderr. On a terminal, the progress line is updated in place. Otherwise, it is
-    printed every `REPORTED_S` seconds if it has changed.
-    """
-
-    def __init__(self) -> None:
-        self.describe: Callable[[], str] = str
-        """Returns the current progress line, or an empty string to show nothing."""
-        self._is_terminal = sys.stderr.isatty()
-
-    def tell(self, line: str) -> None:
-        """Print a permanent line."""
-        click.echo(f"{_CLEAR if self._is_terminal else ''}{line}", err=True)
-
-    async def run(self) -> None:
-        """Print the progress at regular intervals, until this task is cancelled."""
-        shown = ""
-        try:
-            while True:
-                await asyncio.sleep(SHOWN_S if self._is_terminal else REPORTED_S)
-                line = self.describe()
-                if self._is_terminal:
-                    click.echo(f"{_CLEAR}{line}", err=True, nl=False)
-                elif line and line != shown:
-                    click.echo(line, err=True)
-                shown = line
-        finally:
-            if self._is_terminal:
-                click.echo(_CLEAR, err=True, nl=False)
 
 
 class Migration:
@@ -112,13 +74,9 @@ class Migration:
             async_client_of(replace(self._destination, command_timeout=CALL_S)) as destination,
         ):
             total = await self._look(source, destination)
-            showing = asyncio.create_task(self._progress.run())
-            try:
+            with self._progress:
                 copy = Copy(source, destination, self._prefix, tell=self._progress.tell)
                 return await self._migrate(copy, total, is_to_end)
-            finally:
-                showing.cancel()
-                await asyncio.wait([showing])
 
     async def _look(self, source: AsyncClient, destination: AsyncClient) -> int:
         """Check that both clusters are suitable for a migration, and return the number of keys to copy."""
