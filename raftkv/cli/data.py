@@ -36,7 +36,7 @@ def status(settings: Settings, data_dir: Path) -> None:
 
     Members with another founder or cluster ID belong to another cluster. In one cluster, the member whose last
     write has the highest term, and then the highest index, has the latest data. After a crash, the revision lacks the
-    last second.
+    last second. From a read-only disk, the database is first copied to $TMPDIR.
     """
     is_json = wants_json(settings)
 
@@ -108,11 +108,12 @@ def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> 
 @contextmanager
 def _locked(data_dir: Path) -> Iterator[None]:
     from raftkv.storage import DataDir
-    from raftkv.storage.data_dir import FORMAT_FILE, SET_ASIDE
+    from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, SET_ASIDE
+    from raftkv.storage.owners import owner_kept
 
     if not any((data_dir / name).exists() for name in (FORMAT_FILE, SET_ASIDE, "wal")):
         raise Failure(f"{data_dir} is not a data directory of raftkv: it has no {FORMAT_FILE}")
-    with DataDir.locked(data_dir):
+    with owner_kept(data_dir, like=data_dir / LOCK_FILE), DataDir.locked(data_dir):
         yield
 
 

@@ -142,10 +142,10 @@ class DrillFiles:
         self._files = files
         self._faults = faults
 
-    def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
+    def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
         if create:
             self._feel()
-        return self._files.open(path, create=create, is_synced=is_synced)
+        return self._files.open(path, create=create, is_synced=is_synced, is_read_only=is_read_only)
 
     def close(self, handle: int) -> None:
         self._files.close(handle)
@@ -168,8 +168,8 @@ class DrillFiles:
         self._feel()
         self._files.sync(handle)
 
-    def lock(self, handle: int) -> bool:
-        return self._files.lock(handle)
+    def lock(self, handle: int, *, is_shared: bool = False) -> bool:
+        return self._files.lock(handle, is_shared=is_shared)
 
     def rename(self, source: Path, target: Path) -> None:
         self._feel()

@@ -17,7 +17,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -25,7 +25,8 @@ from typing import Any, Final
 from raftkv.disk import NO_SPACE
 from raftkv.errors import DataDirError, DataLostError, DiskFullError
 from raftkv.lineage import Term
-from raftkv.storage.files import OS_FILES, FileSystem, replace_file
+from raftkv.storage.files import OS_FILES, FileSystem, read_file, replace_file
+from raftkv.storage.owners import advice_for
 from raftkv.storage.peer_records import PEERS_TEMPORARY, DataMark, checksum
 from raftkv.storage.recovery import SEGMENT_NAME
 from raftkv.storage.wal import Wal, WalOptions
@@ -196,7 +197,7 @@ class DataDir:
     @staticmethod
     @contextmanager
     def held(path: Path) -> Iterator[None]:
-        """Lock the directory of a stopped member, and change nothing in it.
+        """Lock the directory of a stopped member for reading. Nothing in it changes, so its disk can be read-only.
 
         Raises:
             DataDirError: the directory is in use, or is not a data directory of raftkv.
@@ -204,23 +205,22 @@ class DataDir:
         with _data_dir_errors(path):
             if FORMAT_FILE not in OS_FILES.listdir(path):
                 raise DataDirError(f"{path} is not a data directory of raftkv: it has no {FORMAT_FILE}")
-            try:
-                lock = _take_lock(path, OS_FILES)
-            except DataDirError as error:
-                raise DataDirError(f"{error}; from a running member, save a snapshot without --data-dir") from None
-        try:
+        with _shared_lock(path, advice="; from a running member, save a snapshot without --data-dir"):
             yield
-        finally:
-            OS_FILES.close(lock)
 
     @staticmethod
     @contextmanager
     def locked(path: Path) -> Iterator[None]:
         """Lock a directory whose data might be damaged or missing. The directory is created if it does not exist.
+        One that this process cannot write to is locked for reading.
 
         Raises:
             DataDirError: the directory is in use, or the disk failed.
         """
+        if os.path.isdir(path) and not os.access(path, os.W_OK):
+            with _shared_lock(path):
+                yield
+            return
         with _data_dir_errors(path):
             OS_FILES.mkdir(path)
             lock = _take_lock(path, OS_FILES)
@@ -335,15 +335,35 @@ def _reopen(path: Path, found: _Description, ours: Identity | None, files: FileS
 def _take_lock(path: Path, files: FileSystem) -> int:
     handle = files.open(path / LOCK_FILE, create=True)
     if not files.lock(handle):
-        holder = files.read(handle, 32, 0).decode("ascii", "replace").strip()
+        holder = "a command that reads it" if files.lock(handle, is_shared=True) else _holder(handle, files)
         files.close(handle)
-        raise DataDirError(f"{path} is in use by process {holder or 'unknown'}")
+        raise DataDirError(f"{path} is in use by {holder}")
     try:
         files.write(handle, b"%-20d\n" % os.getpid(), 0)
     except BaseException:
         files.close(handle)
         raise
     return handle
+
+
+@contextmanager
+def _shared_lock(path: Path, *, advice: str = "") -> Iterator[None]:
+    """Keep writers out of a directory without writing to it. A copy might lack the lock file, and then has no writer."""
+    file = path / LOCK_FILE
+    with ExitStack() as opened:
+        with _data_dir_errors(path):
+            if has_lock_file := LOCK_FILE in OS_FILES.listdir(path):
+                handle = OS_FILES.open(file, is_read_only=True)
+                opened.callback(OS_FILES.close, handle)
+                if not OS_FILES.lock(handle, is_shared=True):
+                    raise DataDirError(f"{path} is in use by {_holder(handle, OS_FILES)}{advice}")
+        yield
+        if not has_lock_file and file.exists():
+            raise DataDirError(f"{path} was opened by another process while it was read{advice}")
+
+
+def _holder(handle: int, files: FileSystem) -> str:
+    return f"process {files.read(handle, 32, 0).decode('ascii', 'replace').strip() or 'unknown'}"
 
 
 # --- raftkv.json ------------------------------------------------------------------------------------------------------
@@ -376,11 +396,7 @@ def _read_complete(path: Path, files: FileSystem) -> _Description | None:
 
 def _read(path: Path, files: FileSystem) -> _Description:
     file = path / FORMAT_FILE
-    handle = files.open(file)
-    try:
-        data = files.read(handle, _FORMAT_FILE_BYTES_MAX, 0)
-    finally:
-        files.close(handle)
+    data = read_file(files, file, bytes_max=_FORMAT_FILE_BYTES_MAX)
     try:
         fields = json.loads(data)
         version = fields["format"]
@@ -416,4 +432,5 @@ def _data_dir_errors(path: Path) -> Iterator[None]:
         full = error.errno in NO_SPACE
         what = "the disk is full" if full else (error.strerror or str(error))
         where = error.filename or path
-        raise DataDirError(f"data directory {path} cannot be used: {where}: {what}") from error
+        advice = advice_for(path, where) if isinstance(error, PermissionError) else ""
+        raise DataDirError(f"data directory {path} cannot be used: {where}: {what}{advice}") from error

@@ -18,9 +18,9 @@ class FileSystem(Protocol):
     `sync_dir` of their directory. If a crash happens before the sync, all, some or none of the changes might survive.
     """
 
-    def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
-        """Open a file for reading and writing. With `is_synced`, each `write` is durable when it returns, which is
-        faster than a `write` followed by a `sync`.
+    def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
+        """Open a file. With `is_synced`, each `write` is durable when it returns, which is faster than a `write`
+        followed by a `sync`. With `is_read_only`, the disk need not be writable.
         """
         ...
 
@@ -44,8 +44,8 @@ class FileSystem(Protocol):
         """Make the file's data durable, with the metadata that is needed to read it."""
         ...
 
-    def lock(self, handle: int) -> bool:
-        """Lock the file until the handle is closed. Returns False if another handle has the lock."""
+    def lock(self, handle: int, *, is_shared: bool = False) -> bool:
+        """Lock the file until the handle is closed. Returns False if another handle has the lock, unless both share it."""
         ...
 
     def rename(self, source: Path, target: Path) -> None: ...
@@ -64,9 +64,9 @@ class FileSystem(Protocol):
 class OsFileSystem:
     """The operating system's files. Source: open(2), fdatasync(2), posix_fallocate(3), flock(2)."""
 
-    def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
+    def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
         options = (os.O_CREAT if create else 0) | (os.O_DSYNC if is_synced else 0)
-        return os.open(path, os.O_RDWR | os.O_CLOEXEC | options, 0o600)
+        return os.open(path, (os.O_RDONLY if is_read_only else os.O_RDWR) | os.O_CLOEXEC | options, 0o600)
 
     def close(self, handle: int) -> None:
         os.close(handle)
@@ -105,9 +105,9 @@ class OsFileSystem:
         else:
             os.fdatasync(handle)
 
-    def lock(self, handle: int) -> bool:
+    def lock(self, handle: int, *, is_shared: bool = False) -> bool:
         try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(handle, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         except BlockingIOError:
             return False
         return True
@@ -136,9 +136,9 @@ class PinnedFiles(OsFileSystem):
     def __init__(self, directory: PinnedDirectory) -> None:
         self._directory = directory
 
-    def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
+    def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
         self._directory.check()
-        return super().open(path, create=create, is_synced=is_synced)
+        return super().open(path, create=create, is_synced=is_synced, is_read_only=is_read_only)
 
     def rename(self, source: Path, target: Path) -> None:
         self._directory.check()
@@ -150,6 +150,15 @@ class PinnedFiles(OsFileSystem):
 
 
 OS_FILES: Final[FileSystem] = OsFileSystem()
+
+
+def read_file(files: FileSystem, path: Path, *, bytes_max: int | None = None) -> bytes:
+    """Return the content of a file, or its first `bytes_max` bytes."""
+    handle = files.open(path, is_read_only=True)
+    try:
+        return files.read(handle, files.size(handle) if bytes_max is None else bytes_max, 0)
+    finally:
+        files.close(handle)
 
 
 def replace_file(files: FileSystem, directory: Path, temporary: str, name: str, data: bytes) -> None:

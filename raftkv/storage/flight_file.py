@@ -24,7 +24,7 @@ from typing import Final
 
 from raftkv.disk import disk_errors
 from raftkv.errors import StorageError
-from raftkv.storage.files import OS_FILES, FileSystem
+from raftkv.storage.files import OS_FILES, FileSystem, read_file
 
 DIRECTORY: Final = "flight"
 SEGMENT_BYTES_MAX: Final = 1024 * 1024
@@ -292,8 +292,4 @@ def _segments(directory: Path, files: FileSystem) -> list[int]:
 
 
 def _read(directory: Path, number: int, files: FileSystem) -> bytes:
-    handle = files.open(directory / f"{number:016d}.jsonl")
-    try:
-        return files.read(handle, files.size(handle), 0)
-    finally:
-        files.close(handle)
+    return read_file(files, directory / f"{number:016d}.jsonl")

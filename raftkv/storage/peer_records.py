@@ -31,7 +31,7 @@ from typing import Any, Final
 from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError, PeerDataError
 from raftkv.raft.types import NodeId
-from raftkv.storage.files import OS_FILES, FileSystem, replace_file
+from raftkv.storage.files import OS_FILES, FileSystem, read_file, replace_file
 
 PEERS_FILE: Final = "peers.json"
 PEERS_TEMPORARY: Final = PEERS_FILE + ".tmp"
@@ -114,11 +114,7 @@ class PeerRecords:
 
     def _read(self) -> tuple[dict[NodeId, DataMark], PeerUrls]:
         file = self._directory / PEERS_FILE
-        handle = self._files.open(file)
-        try:
-            data = self._files.read(handle, self._files.size(handle), 0)
-        finally:
-            self._files.close(handle)
+        data = read_file(self._files, file)
         try:
             fields = json.loads(data)
             peers = fields["peers"]

@@ -17,7 +17,7 @@ from typing import Final
 from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.raft.types import Entry, HardState, SnapshotMeta
-from raftkv.storage.files import FileSystem
+from raftkv.storage.files import FileSystem, read_file
 from raftkv.storage.format import (
     FORMAT,
     SEGMENT_HEADER_BYTES,
@@ -198,11 +198,7 @@ class _Replayer:
 
     def _read(self, path: Path) -> memoryview:
         with disk_errors(path):
-            handle = self.files.open(path)
-            try:
-                return memoryview(self.files.read(handle, self.files.size(handle), 0))
-            finally:
-                self.files.close(handle)
+            return memoryview(read_file(self.files, path))
 
     def _header(self, path: Path, data: memoryview, sequence: int) -> SegmentHeader:
         try:

@@ -168,7 +168,8 @@ class Wal:
         """Write several saves in one record, so that a crash leaves all or none. They are durable only after `sync`.
 
         Raises:
-            DiskFullError: the disk has no space for a new segment.
+            DiskFullError: the disk is full. Any append can raise this error, because file systems that copy on write,
+                such as btrfs and ZFS, do not keep the space that was reserved for a segment.
             StorageError: the disk failed.
         """
         parts: list[bytes] = []

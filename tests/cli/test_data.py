@@ -1,13 +1,18 @@
-"""`raftkv data` on the directory of a real node."""
+"""`raftkv data`, and other commands on the directory of a stopped node."""
 
 from __future__ import annotations
 
 import json
+import os
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
 import raftkv as library
 from tests.server.process import servers_in
+from tests.test_cluster_files import NAMESPACES, has_namespaces
 
 
 @pytest.fixture
@@ -49,3 +54,43 @@ def test_other_directories_and_running_members_are_left_alone(raftkv, tmp_path, 
         node = servers.start().ready()
 
         assert b"is in use by process" in raftkv("data", command, "--data-dir", str(node.data_dir)).err
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not has_namespaces(), reason="needs mount namespaces")
+def test_commands_that_only_read_work_on_a_read_only_disk(stopped, tmp_path):
+    script = """
+        mount --bind "$1" "$1"; mount -o remount,bind,ro "$1"
+        "$0" -m raftkv snapshot save --data-dir "$1" saved.db
+        "$0" -m raftkv snapshot restore "$1/state/data.mdb" --skip-hash-check --data-dir restored
+        "$0" -m raftkv why --data-dir "$1"
+        "$0" -m raftkv data status --data-dir "$1" -w json
+    """
+
+    done = subprocess.run(
+        [*NAMESPACES, "sh", "-ec", script, sys.executable, stopped[1]], cwd=tmp_path, capture_output=True, timeout=120
+    )
+
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout.splitlines()[-1])["data"]["revision"] == 2
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+def test_commands_of_root_leave_all_files_to_the_user_of_the_member(raftkv, stopped, tmp_path):
+    data_dir, volume, saved = Path(stopped[1]), tmp_path / "volume", str(tmp_path / "saved.db")
+    volume.mkdir()
+    subprocess.run(["chown", "-R", "4000:4001", data_dir, volume], check=True)
+
+    def owners():
+        return {(file.stat().st_uid, file.stat().st_gid) for file in (*data_dir.rglob("*"), *volume.rglob("*"))}
+
+    for command in (
+        ("defrag", *stopped),
+        ("data", "set-aside", *stopped),
+        ("data", "put-back", *stopped),
+        ("snapshot", "save", saved, *stopped),
+        ("snapshot", "restore", saved, "--data-dir", str(volume)),
+    ):
+        assert (raftkv(*command).code, owners()) == (0, {(4000, 4001)}), command
+    assert b"chown -R 4000" in raftkv("snapshot", "restore", saved, "--data-dir", str(volume / "new")).err

@@ -89,7 +89,7 @@ class FaultyFiles:
 
     # The interface of `FileSystem`
 
-    def open(self, path: Path, *, create: bool = False, is_synced: bool = False) -> int:
+    def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
         directory = self._directory(path.parent)
         if path.name not in directory.names:
             if not create:
@@ -147,7 +147,7 @@ class FaultyFiles:
         for sector, data in before.items():
             file.durable[_place(sector)] = data.ljust(len(file.durable[_place(sector)]), b"\0")
 
-    def lock(self, handle: int) -> bool:
+    def lock(self, handle: int, *, is_shared: bool = False) -> bool:
         file, _ = self.handles[handle]
         if file.locked:
             return False

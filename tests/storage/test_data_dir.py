@@ -372,3 +372,21 @@ def test_a_data_directory_recreated_for_another_member_keeps_its_data_id() -> No
         again = DataDir.open(NODE, create=found or other, wal_options=SMALL, files=survivor)
 
         assert (again.mark.data_id, again.incarnation > first.incarnation) == (first.mark.data_id, True)
+
+
+def test_readers_share_a_directory_without_changing_it_and_keep_a_node_out(tmp_path: Path) -> None:
+    DataDir.open(tmp_path, create=ME).close()
+    (tmp_path / "LOCK").write_text("1\n")
+
+    with DataDir.held(tmp_path), DataDir.held(tmp_path), pytest.raises(DataDirError, match="a command that reads it"):
+        DataDir.open(tmp_path, create=ME)
+
+    assert (tmp_path / "LOCK").read_text() == "1\n"
+
+
+def test_reading_a_copy_without_a_lock_file_fails_if_a_node_opens_it_meanwhile(tmp_path: Path) -> None:
+    DataDir.open(tmp_path, create=ME).close()
+    (tmp_path / "LOCK").unlink()
+
+    with pytest.raises(DataDirError, match="while it was read"), DataDir.held(tmp_path):
+        DataDir.open(tmp_path, create=ME).close()

@@ -6,9 +6,11 @@
 from __future__ import annotations
 
 import errno
+import os
 import signal
 import sys
 import tempfile
+import time
 from collections.abc import Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import replace
@@ -22,6 +24,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, flag, settings_of
+from raftkv.cli.progress import Progress
 from raftkv.errors import DataLoss, DeadlineExceeded, RequestError
 from raftkv.pb import paths
 
@@ -66,11 +69,12 @@ def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
     if path == STDOUT and sys.stdout.isatty():
         raise bad_arguments("a snapshot is not written to a terminal; allowed: a file name, or - with a pipe")
     version = ""
-    with nullcontext() if path == STDOUT else _file_errors(path):
+    with nullcontext() if path == STDOUT else _file_errors(path), Progress() as progress:
         if data_dir:
+            progress.show(f"copying the data in {data_dir}")
             _save_stopped(path, Path(data_dir))
         else:
-            version = _save_running(path, settings)
+            version = _save_running(path, settings, progress)
     if path == STDOUT:
         return
     click.echo(f"Snapshot saved at {path}")
@@ -84,19 +88,28 @@ def _destination(path: Path) -> AbstractContextManager[BinaryIO]:
     return nullcontext(sys.stdout.buffer) if path == STDOUT else written_whole(path)
 
 
-def _save_running(path: Path, settings: Settings) -> str:
-    """Like `_download`, from the first endpoint that works."""
-    if len(settings.endpoints) == 1:
-        return _download(path, settings)
-    refusals = []
-    for endpoint in sorted(
-        settings.endpoints, key=lambda endpoint: _staleness(replace(settings, endpoints=(endpoint,)))
-    ):
-        try:
-            return _download(path, replace(settings, endpoints=(endpoint,)))
-        except RequestError as error:
-            refusals.append(f"{endpoint}: {error.message.removeprefix(f'cannot connect to {endpoint}: ')}")
-    raise Failure(f"no server has delivered a snapshot: {'; '.join(refusals)}")
+def _save_running(path: Path, settings: Settings, progress: Progress) -> str:
+    """Like `_download`, from the first endpoint that works. If none can be reached, wait for the dial timeout."""
+    from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, NoConnection
+
+    deadline = time.monotonic() + settings.dial_timeout
+    servers = [replace(settings, endpoints=(endpoint,)) for endpoint in settings.endpoints]
+    if len(servers) > 1:
+        servers.sort(key=_staleness)
+    while True:
+        refusals: list[tuple[str, RequestError]] = []
+        for server in servers:
+            try:
+                return _download(path, server, progress)
+            except RequestError as error:
+                refusals.append((server.endpoints[0], error))
+        if time.monotonic() >= deadline or not all(isinstance(error, NoConnection) for _, error in refusals):
+            break
+        time.sleep(PAUSE_BETWEEN_ROUNDS_S)
+    if len(servers) == 1:
+        raise refusals[0][1]
+    reasons = (f"{at}: {error.message.removeprefix(f'cannot connect to {at}: ')}" for at, error in refusals)
+    raise Failure(f"no server has delivered a snapshot: {'; '.join(reasons)}")
 
 
 def _staleness(settings: Settings) -> tuple[int, int]:
@@ -108,12 +121,13 @@ def _staleness(settings: Settings) -> tuple[int, int]:
     return (0, 0) if status.leader else (1, -status.raftAppliedIndex)
 
 
-def _download(path: Path, settings: Settings) -> str:
+def _download(path: Path, settings: Settings, progress: Progress) -> str:
     """Save a snapshot from a single endpoint. Returns the server's version, if it sends one."""
     from raftkv.client.snapshot_file import SnapshotFile
 
     with _destination(path) as file, closing(_pieces(settings)) as responses:
         whole = SnapshotFile(file)
+        progress.describe = lambda: f"received {whole.size // 10**6:,} MB" if whole.size else ""
         version = ""
         try:
             for response in responses:
@@ -258,13 +272,23 @@ def restore(
         initial_cluster=parse_initial_cluster(initial_cluster) if initial_cluster else {},
         initial_cluster_token=initial_cluster_token or DEFAULT_TOKEN,
     )
-    identity = make_data_dir(
-        path, config, skip_hash_check=skip_hash_check, without_log=without_log, bump_revision=bump_revision
-    )
+    with Progress() as progress:
+        progress.show(f"reading {path}")
+        identity = make_data_dir(
+            path,
+            config,
+            skip_hash_check=skip_hash_check,
+            without_log=without_log,
+            bump_revision=bump_revision,
+            progress=progress.show,
+        )
     click.echo(
         f"restored {path} to {config.data_dir}: member {identity.member_id:x} ({name}) of cluster {identity.cluster_id:x}",
         err=True,
     )
+    user = config.data_dir.absolute().parent.stat().st_uid
+    if user != 0 and os.geteuid() == config.data_dir.stat().st_uid == 0:
+        click.echo(f"if the member does not run as root, first run: chown -R {user} {config.data_dir}", err=True)
 
 
 @snapshot.subcommand(
@@ -279,7 +303,9 @@ def status(settings: Settings, arguments: tuple[str, ...]) -> None:
     from raftkv.state.machine.restoring import snapshot_status
 
     show = printer(settings, "snapshot_status")
-    found = snapshot_status(path)
+    with Progress() as progress:
+        progress.show(f"reading {path}")
+        found = snapshot_status(path, progress=progress.show)
     summary = found.summary
     show(
         SavedSnapshot(

@@ -20,7 +20,7 @@ import glob
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -36,6 +36,7 @@ from raftkv.state.mvcc.environment import DATA_FILE, check_host
 from raftkv.state.mvcc.environment import LOCK_FILE as DATABASE_LOCK_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity
 from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, foreign_files
+from raftkv.storage.owners import owner_kept
 from raftkv.storage.recovery import replay
 
 ENTRIES_AT_ONCE = 1000
@@ -51,6 +52,7 @@ def restore(
     skip_hash_check: bool = False,
     without_log: bool = False,
     bump_revision: int = 0,
+    progress: Callable[[str], object] = str,
 ) -> Identity:
     """Create the data directory `config.data_dir` from the database in `path`. To use the new data directory, start the
     member with the flags that were given for the restore.
@@ -61,6 +63,7 @@ def restore(
         skip_hash_check: accept a file without a digest at its end.
         without_log: accept a data file whose log is lost or damaged. Without its log, a data file lacks the last writes.
         bump_revision: number that is added to the revision, and must be the same for every member (`make_new_cluster`).
+        progress: receives a line that describes the current step.
 
     Raises:
         DataDirError: the data directory is not empty or cannot be created, another restore is filling it, or the member
@@ -75,9 +78,16 @@ def restore(
     bootstrap = Bootstrap(
         cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
     )
-    with disk_errors(f"cannot make the data directory {target}"), _restoring(target) as scratch:
+    with (
+        disk_errors(f"cannot make the data directory {target}"),
+        owner_kept(target, like=target),
+        _restoring(target) as scratch,
+    ):
         with closing(DataDir.open(scratch, create=identity)) as data_dir:
-            _copy_with_log(path, data_dir.state_path, skip_hash_check=skip_hash_check, without_log=without_log)
+            _copy_with_log(
+                path, data_dir.state_path, skip_hash_check=skip_hash_check, without_log=without_log, progress=progress
+            )
+            progress("checking the restored data")
             cluster_id = make_new_cluster(data_dir.state_path, bootstrap, bump_revision=bump_revision)
             identity = replace(identity, cluster_id=cluster_id)
             data_dir.change_owner(identity)
@@ -171,14 +181,16 @@ def _undo(mark: Path, target: Path) -> None:
             path.unlink()
 
 
-def _copy_with_log(path: Path, state: Path, *, skip_hash_check: bool, without_log: bool) -> None:
+def _copy_with_log(
+    path: Path, state: Path, *, skip_hash_check: bool, without_log: bool, progress: Callable[[str], object]
+) -> None:
     """Copy a database to an empty directory, and apply its log if it belongs to a stopped member."""
     member = path.absolute().parent.parent
     is_member = skip_hash_check and path.name == DATA_FILE and (member / FORMAT_FILE).exists()
     with DataDir.held(member) if is_member else nullcontext():
         if is_member and not without_log:
             _open_copy(member, state).close()
-        elif not copy_state(path, state, skip_hash_check=skip_hash_check) and not without_log:
+        elif not copy_state(path, state, skip_hash_check=skip_hash_check, progress=progress) and not without_log:
             raise ConfigError(
                 f"{path} is the database of a member without its log, which has the last writes; allowed: the file in the data "
                 "directory of the stopped member, a snapshot from `raftkv snapshot save --data-dir DIR`, or --without-log"
@@ -281,6 +293,7 @@ def defragment_data_dir(path: Path) -> None:
     if not path.is_dir():
         raise DataDirError(f"{path} is not a data directory of raftkv: there is none")
     with (
+        owner_kept(path, like=path / LOCK_FILE),
         closing(DataDir.open(path, create=None)) as data_dir,
         closing(StateMachine.open(data_dir.state_path)) as machine,
     ):

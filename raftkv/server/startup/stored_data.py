@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from contextlib import closing, suppress
+import os
+import tempfile
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.types import EntryKind
 from raftkv.server.membership import peer_urls_of
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.restoring import copy_state
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity, PeerRecords
 from raftkv.storage.peer_records import PeerUrls
@@ -67,7 +70,7 @@ def read_stored_data(data_dir: Path) -> StoredData:
     applied_index = write_index = 0 if first_term is None else 1
     has_state = False
     if (data_dir / "state" / DATA_FILE).exists():
-        with suppress(CorruptionError), closing(StateMachine.open(data_dir / "state")) as machine:
+        with suppress(CorruptionError), _opened(data_dir / "state") as machine:
             lineage, write_index = machine.records.lineage, machine.records.write_index
             applied_index, found.members, found.revision = machine.applied_index, machine.members, machine.revision
             has_state = True
@@ -92,6 +95,17 @@ def read_stored_data(data_dir: Path) -> StoredData:
         has_writes=found.last_write is not None,
     )
     return found
+
+
+@contextmanager
+def _opened(state: Path) -> Iterator[StateMachine]:
+    """Open a database, or a temporary copy if it is read-only, because a state machine opens its files for writing."""
+    with ExitStack() as stack:
+        if not os.access(state / DATA_FILE, os.W_OK):
+            copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftkv-status-")))
+            copy_state(state / DATA_FILE, copy, skip_hash_check=True)
+            state = copy
+        yield stack.enter_context(closing(StateMachine.open(state)))
 
 
 def _read_log(path: Path) -> LogState:

@@ -67,7 +67,8 @@ class BboltFile:
         if not metas:
             raise self.damaged("it has no valid meta page")
         self._meta = max(metas)
-        missing = self._meta.pages * self._meta.page_bytes - os.fstat(self._descriptor).st_size
+        self.size = self._meta.pages * self._meta.page_bytes
+        missing = self.size - os.fstat(self._descriptor).st_size
         if missing > 0:
             raise CorruptionError(f"{path} is truncated: it ends {missing} bytes early")
 

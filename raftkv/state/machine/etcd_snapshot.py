@@ -19,7 +19,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -47,10 +47,11 @@ _TOMBSTONE: Final = b"t"
 _LIMITS: Final = StoreLimits()
 
 
-def convert_etcd_snapshot(path: Path, state: Path) -> str:
+def convert_etcd_snapshot(path: Path, state: Path, *, progress: Callable[[str], object] = str) -> str:
     """Write the data of etcd's file `path` to the empty directory `state`. Returns etcd's version, such as `3.5.0`.
 
-    The state has no members until `restoring.make_new_cluster` adds them.
+    The state has no members until `restoring.make_new_cluster` adds them. `progress` regularly receives a line that
+    says how much was converted.
 
     Raises:
         CorruptionError: the file is damaged or truncated, or was not written by etcd.
@@ -63,8 +64,8 @@ def convert_etcd_snapshot(path: Path, state: Path) -> str:
         identity = int.from_bytes(hashlib.file_digest(file, "sha256").digest()[:8], "big") or 1
         store = Store(state, map_bytes=_LIMITS.map_bytes + 2 * path.stat().st_size)
         try:
-            _copy_leases(etcd, store)
-            _copy_history(etcd, store)
+            _copy_leases(etcd, store, progress)
+            _copy_history(etcd, store, progress)
             write_users(store, _users_of(etcd))
             records.write_new(store, _first_records(identity))
             store.commit()
@@ -87,31 +88,37 @@ def _first_records(identity: int) -> records.Records:
     return first
 
 
-def _committing(store: Store, found: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the records of `found`, and commit the store at intervals to limit the changed pages in memory."""
-    count = size = 0
-    for key, value in found:
+def _committing(
+    etcd: BboltFile, bucket: bytes, store: Store, progress: Callable[[str], object]
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the records of a bucket, and commit the store at intervals to limit the changed pages in memory."""
+    count = size = done_bytes = 0
+    for done, (key, value) in enumerate(etcd.records(bucket), 1):
         yield key, value
         count, size = count + 1, size + len(value)
         if count >= _LIMITS.commit_operations or size >= _LIMITS.commit_bytes:
             store.commit()
             store.environment.grow_if_half_full()
+            done_bytes += size
+            progress(
+                f"converting etcd's {bucket.decode()}s: {done:,} records, {done_bytes // 10**6:,} MB of at most {etcd.size // 10**6:,} MB"
+            )
             count = size = 0
 
 
-def _copy_leases(etcd: BboltFile, store: Store) -> None:
+def _copy_leases(etcd: BboltFile, store: Store, progress: Callable[[str], object]) -> None:
     """Grant all leases with their full TTL, so that their owners have time to find the new cluster."""
-    for _, value in _committing(store, etcd.records(b"lease")):
+    for _, value in _committing(etcd, b"lease", store, progress):
         lease = store_pb2.EtcdLease.FromString(value)
         if not lease.ID or not 0 < lease.TTL <= TTL_MAX_S or store.leases.exists(lease.ID):
             raise etcd.damaged(f"the lease {lease.ID:x} is invalid")
         grant(store, rpc_pb2.LeaseGrantRequest(ID=lease.ID, TTL=lease.TTL))
 
 
-def _copy_history(etcd: BboltFile, store: Store) -> None:
+def _copy_history(etcd: BboltFile, store: Store, progress: Callable[[str], object]) -> None:
     keys_of_ended_leases = Counter[int]()
     previous = (1, 0)
-    for name, value in _committing(store, etcd.records(b"key")):
+    for name, value in _committing(etcd, b"key", store, progress):
         main, sub = revision = _revision_in(etcd, name.removesuffix(_TOMBSTONE) if len(name) > _REVISION.size else name)
         if revision <= previous:
             raise etcd.damaged(f"revision {main}.{sub} is out of order")

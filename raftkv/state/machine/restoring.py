@@ -6,6 +6,7 @@ import hashlib
 import os
 import secrets
 import tempfile
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -37,7 +38,7 @@ class SnapshotStatus:
     """The version of etcd's API that all members supported, such as `3.7.0`."""
 
 
-def snapshot_status(path: Path) -> SnapshotStatus:
+def snapshot_status(path: Path, *, progress: Callable[[str], object] = str) -> SnapshotStatus:
     """Check a saved snapshot, and return a summary. A snapshot of etcd is first converted in a temporary directory.
 
     Raises:
@@ -49,14 +50,15 @@ def snapshot_status(path: Path) -> SnapshotStatus:
         size = path.stat().st_size // 512 * 512
         if is_of_etcd:
             with tempfile.TemporaryDirectory(prefix="raftkv-status-") as state:
-                version = convert_etcd_snapshot(path, Path(state))
+                version = convert_etcd_snapshot(path, Path(state), progress=progress)
+                progress("computing the hash")
                 return SnapshotStatus(summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY), size, version)
         check_state(path)
         summary = summarize(path, meta_key=records.VERSION_KEY)
         return SnapshotStatus(summary, size, etcd_storage_version(records.version_in(summary.meta)))
 
 
-def copy_state(path: Path, state: Path, *, skip_hash_check: bool) -> bool:
+def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Callable[[str], object] = str) -> bool:
     """Copy the database in `path`, a saved snapshot or a data file, to the empty directory `state`.
 
     Returns whether the file was a snapshot. The data file of a member might lack the latest writes, which are only in
@@ -69,7 +71,7 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool) -> bool:
     """
     export = read_export(path, skip_hash_check=skip_hash_check)
     if export.is_of_etcd:
-        convert_etcd_snapshot(path, state)
+        convert_etcd_snapshot(path, state, progress=progress)
         return True
     if not export.is_sealed and not skip_hash_check:
         raise CorruptionError(f"{path} is not a raftkv snapshot, or is truncated")

@@ -14,9 +14,10 @@ from pathlib import Path
 import grpc
 import pytest
 
+from raftkv.cli.etcdctl import snapshot
 from raftkv.cli.printers import SavedSnapshot, Style, render
 from raftkv.errors import DeadlineExceeded, Unavailable
-from raftkv.net.caller import Caller
+from raftkv.net.caller import Caller, NoConnection
 from raftkv.pb import rpc_pb2
 from raftkv.pb.rpc_pb2 import SnapshotResponse
 from tests.cli.conftest import Command, Etcd, etcdctl
@@ -157,6 +158,22 @@ def test_snapshot_save_appends_no_second_snapshot_to_a_broken_one_on_stdout(etcd
 
     assert (saved.code, saved.out) == (1, b"half")
     assert b"incomplete" in saved.err
+
+
+def test_snapshot_save_waits_for_a_server_until_the_dial_timeout(etcd, raftkv, tmp_path, monkeypatch):
+    refusals = [NoConnection("connection refused")] * 2
+
+    def starting(settings):
+        if refusals:
+            raise refusals.pop()
+        yield from pieces(settings)
+
+    pieces = snapshot._pieces
+    monkeypatch.setattr(snapshot, "_pieces", starting)
+
+    saved = raftkv("--endpoints", etcd.endpoint, "--dial-timeout", "60s", "snapshot", "save", str(tmp_path / "saved"))
+
+    assert (saved.code, refusals) == (0, [])
 
 
 def test_snapshot_commands_name_unusual_files_as_such(raftkv, dead_endpoint, tmp_path):

@@ -14,6 +14,7 @@ from raftkv.errors import CorruptionError
 from raftkv.state.lease.validate import TTL_MAX_S
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.bbolt_file import BboltFile
+from raftkv.state.machine.config import StoreLimits
 from raftkv.state.machine.etcd_snapshot import convert_etcd_snapshot
 from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.store import Store
@@ -125,3 +126,14 @@ def test_memory_does_not_grow_with_the_file(tmp_path):
     tracemalloc.stop()
 
     assert peak_bytes < (tmp_path / "etcd.db").stat().st_size / 10
+
+
+def test_a_long_conversion_reports_its_progress(tmp_path, monkeypatch):
+    monkeypatch.setattr("raftkv.state.machine.etcd_snapshot._LIMITS", StoreLimits(commit_operations=2))
+    (tmp_path / "etcd.db").write_bytes(SOUND)
+    (tmp_path / "state").mkdir()
+    lines = []
+
+    convert_etcd_snapshot(tmp_path / "etcd.db", tmp_path / "state", progress=lines.append)
+
+    assert "converting etcd's keys: 2 records, 0 MB of at most 0 MB" in lines
