@@ -5,7 +5,9 @@ from __future__ import annotations
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, overload
+from zoneinfo import ZoneInfo
 
 from raftkv.client import bulk, calls
 from raftkv.client.administration import AsyncAdministration
@@ -637,6 +639,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         missed: Missed = "last",
         on_crash: OnCrash = "repeat",
         ttl: int = 10,
+        timezone: str | ZoneInfo | None = None,
+        time_limit: float | timedelta | None = None,
     ) -> AsyncSchedule:
         """Run a periodic job in one of the processes that call this method. If that process dies, another takes over.
 
@@ -644,6 +648,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
                 await run.done(kv.op.delete("old"))  # optional: write, and mark the run as done, atomically
 
             kv.every("5m", clean_up)
+            kv.every("0 3 * * mon-fri", report, timezone="Europe/Berlin")
 
         Periods begin at multiples of their length in UTC, by the leader's clock: for "5m", at 12:00, 12:05 and so on.
 
@@ -658,20 +663,34 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         leadership is lost, an asyncio job is cancelled, but a job on a thread must check `run.lost`.
 
         Args:
-            period: "30s", "5m", "2h", "1d", whole seconds, or a `timedelta`.
+            period: "30s", "5m", "2h", "1d", whole seconds, a `timedelta`, or a cron expression with five fields, which
+                needs the extra `cron`.
             job: gets the run as its argument. The blocking client calls it on a thread. With asyncio, it should be a
                 coroutine function, because a plain function blocks the event loop.
             name: name of the schedule, the same in all processes; by default, `schedules/` and the name of the
-                function. The key with this name stores the state of the last run.
+                function, with its module if another function has that name. The key with this name stores the last run.
             missed: which missed periods to run late: only the "last", "all", or "none". With "none", a period is
                 skipped if no process could begin it within twice the TTL.
             on_crash: if a job fails or its process dies, "repeat" makes up to five attempts, and "skip" only one.
             ttl: seconds after which another process replaces one that has died.
+            timezone: time zone of a cron expression; by default UTC. A fixed time of day runs once, also on the days on
+                which the clock skips or repeats it.
+            time_limit: seconds after which an attempt has failed, and this process gives up the leadership.
 
         Raises:
             ConfigError: an argument is invalid, or this client already has a schedule with this name.
         """
-        return AsyncSchedule(self, period, job, name=name, missed=missed, on_crash=on_crash, ttl=ttl)
+        return AsyncSchedule(
+            self,
+            period,
+            job,
+            name=name,
+            missed=missed,
+            on_crash=on_crash,
+            ttl=ttl,
+            timezone=timezone,
+            time_limit=time_limit,
+        )
 
     def semaphore(self, name: Key, slots: int, *, ttl: int = 10, timeout: float | None = None) -> AsyncSemaphore:
         """A semaphore: a lock that up to `slots` callers in all processes can hold at the same time. Callers get a slot

@@ -5,7 +5,9 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from zoneinfo import ZoneInfo
 
 from raftkv.client import calls
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
@@ -228,8 +230,20 @@ class Client(Closing):
         missed: Missed = "last",
         on_crash: OnCrash = "repeat",
         ttl: int = 10,
+        timezone: str | ZoneInfo | None = None,
+        time_limit: float | timedelta | None = None,
     ) -> Schedule:
-        return Schedule(self, period, job, name=name, missed=missed, on_crash=on_crash, ttl=ttl)
+        return Schedule(
+            self,
+            period,
+            job,
+            name=name,
+            missed=missed,
+            on_crash=on_crash,
+            ttl=ttl,
+            timezone=timezone,
+            time_limit=time_limit,
+        )
 
     @described_by(AsyncClient.semaphore)
     def semaphore(self, name: Key, slots: int, *, ttl: int = 10, timeout: float | None = None) -> Semaphore:

@@ -15,5 +15,5 @@ condition `fence` certainly comes from the current owner.
 The coroutines of the asynchronous classes only await calls of the client's `Sender` (`raftkv.client.sending`). The
 blocking classes therefore use the same coroutines, which `blocking` runs in the calling thread.
 
-Limits: each schedule and each queue with a worker needs a lease of its own. Periods follow UTC, not local time.
+Limits: each schedule and each queue with a worker needs a lease of its own.
 """

@@ -9,7 +9,7 @@
 
 The writes of "begun" and "done" are applied only if this process still leads the schedule. Once the run for a period is
 recorded as done, no process runs the job for this period again. If the leader dies during a run, the next leader finds
-the state "begun" and can repeat the run.
+the state "begun" and can repeat the run. A leader whose run exceeds its time limit resigns, with the same effect.
 
 `PeriodicJob` works with the blocking and with the asynchronous client. The function `settled` awaits the results of an
 asynchronous client, and returns the results of a blocking client unchanged. The job therefore runs as a task of an
@@ -27,8 +27,9 @@ import time
 from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, Protocol, get_args
+from zoneinfo import ZoneInfo
 
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
@@ -36,17 +37,26 @@ from raftkv.client.closing import AsyncClosing, Closing
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.loop_tasks import repeated
+from raftkv.client.scheduling import registry
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
 from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
-from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, seconds_of, time_text
-from raftkv.client.scheduling.running import RunInProgress, check_function, check_result, ending_forked_children
+from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, periods_of, time_text
+from raftkv.client.scheduling.running import (
+    JobThreads,
+    RunInProgress,
+    TimeLimitExceeded,
+    check_function,
+    check_result,
+    checked_time_limit,
+    ending_forked_children,
+)
 from raftkv.client.sending import BlockingSender, SendingClient
 from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.client.values import RangeResult, TxnResult
-from raftkv.errors import Cancelled, ConfigError, LeaseLost, RequestError
+from raftkv.errors import Cancelled, ConfigError, LeaseLost, PermissionDenied, RequestError
 from raftkv.pb import rpc_pb2
 
 OnCrash = Literal["repeat", "skip"]
@@ -149,7 +159,8 @@ class PeriodicJob:
     """A periodic job. Base class of `Schedule` (for threads) and `AsyncSchedule`.
 
     Attributes:
-        name: name of the schedule.
+        name: name of the schedule. A default name changes once, shortly after the start, if the store shows that it
+            belongs to another function (`registry.py`).
     """
 
     def __init__(
@@ -162,6 +173,8 @@ class PeriodicJob:
         missed: Missed,
         on_crash: OnCrash,
         ttl: int,
+        timezone: str | ZoneInfo | None = None,
+        time_limit: float | timedelta | None = None,
     ) -> None:
         if missed not in get_args(Missed) or on_crash not in get_args(OnCrash):
             raise ConfigError(
@@ -169,13 +182,25 @@ class PeriodicJob:
                 f"allowed: {', '.join(get_args(Missed))}, and {', '.join(get_args(OnCrash))}"
             )
         check_function(job)
-        self.name = name or _name_of(job)
+        self.name = name or registry.default_name(job)
+        self._is_name_settled = bool(name)
         self._client = client
-        self._period_s = seconds_of(period)
+        self._periods = periods_of(period, timezone)
+        self._time_limit_s = checked_time_limit(time_limit)
         self._job = job
         self._missed: Missed = missed
         self._repeats = on_crash == "repeat"
         self._ttl = checked_ttl(ttl)
+        self._registration = registry.Registration(
+            function=registry.function_of(job),
+            source=registry.source_of(job),
+            period=self._periods.text,
+            timezone=self._periods.timezone,
+            missed=missed,
+            ttl=self._ttl,
+            process=this_process(),
+        )
+        self._may_register = True
         self._lease: Any = None
         self._pause_s = PAUSE_MIN_S
         self._unconfirmed: RunState | None = None
@@ -185,11 +210,11 @@ class PeriodicJob:
         self._is_closed = False
         self._is_running = False
         self._pid = os.getpid()
-        schedules = client.sender.schedules
-        other = schedules.get(self.name)
+        schedules, key = client.sender.schedules, name or registry.DEFAULT_PREFIX + self._registration.function
+        other = schedules.get(key)
         if isinstance(other, PeriodicJob) and not other.is_closed():
-            raise ConfigError(f"this client has a schedule {self.name!r} already; pass another name=")
-        schedules[self.name] = self
+            raise ConfigError(f"this client has a schedule {other.name!r} already; pass another name=")
+        schedules[key] = self
 
     @abstractmethod
     def _new_lease(self) -> Any:
@@ -198,6 +223,10 @@ class PeriodicJob:
     @abstractmethod
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         """Call the job."""
+
+    def _can_call(self) -> bool:
+        """Whether this process could call the job now."""
+        return True
 
     def is_closed(self) -> bool:
         """Whether the job must no longer be called. In a forked child, the parent's schedules are closed."""
@@ -236,7 +265,9 @@ class PeriodicJob:
         """Lead the schedule until it or the client is closed. After losing the leadership, compete for it again."""
         while not self.is_closed():
             try:
-                await self._lead()
+                await (self._lead() if self._can_call() else self._pause(PAUSE_MAX_S))
+            except TimeLimitExceeded:
+                continue  # The processes that were waiting are now ahead of this one.
             except RequestError as error:
                 if self.is_closed():
                     return
@@ -251,6 +282,8 @@ class PeriodicJob:
         lease = self._lease = await settled(self._new_lease())
         try:
             if not self.is_closed():
+                own = replace(self._registration, lease=int(lease))
+                await self._register(own)
                 term = self._client.lock(self.name, lease=lease)
                 try:
                     await settled(term.acquire())
@@ -258,13 +291,36 @@ class PeriodicJob:
                     # The lease expired while this process waited for the leadership. The method `_run` then waits for
                     # the leadership again.
                     return
-                log.info("process %s leads %r, and runs its job every %d s", this_process(), self, self._period_s)
+                log.info("process %s leads %r, and runs %s %s", own.process, self, own.function, own.times)
+                await self._register(own, term)
                 self._pause_s = PAUSE_MIN_S
                 while not self.is_closed():
                     await self._next(term)
         finally:
             with contextlib.suppress(RequestError):
                 await settled(lease.revoke())
+
+    async def _register(self, own: registry.Registration, term: Any = None) -> None:
+        """Settle the name of the schedule, and register this process. With `term`, it replaces any other process."""
+        if not self._may_register:
+            return
+        sender = self._client.sender
+        try:
+            if not self._is_name_settled:
+                self.name = await registry.claim_name(sender, self.name, own)
+                self._is_name_settled = True
+            if term is None:
+                await registry.register(sender, self.name, own)
+            else:
+                put = OPERATIONS.put(registry.PREFIX + self.name, bytes(own))
+                await sender.send(calls.txn(TxnBuilder().when(term.fence).then(put).request), None)
+        except PermissionDenied:
+            self._may_register = False
+            log.warning(
+                "%r is not compared with the schedules of other processes: this user may not read and write %s",
+                self,
+                registry.PREFIX,
+            )
 
     async def _next(self, term: Any) -> None:
         """Wait for the next run, and execute it."""
@@ -286,9 +342,9 @@ class PeriodicJob:
 
     async def _wait_for_period(self, last: int, term: Any) -> int:
         """Wait until the next period begins, and return the time of its beginning."""
-        if last > time.time() + self._period_s:
+        if last > self._periods.after(int(time.time())):
             log.warning("%r waits until %s: the clock of an earlier leader was ahead", self, time_text(last))
-        while (at := next_run(last, time.time(), self._period_s, self._missed, 2 * self._ttl)) > time.time():
+        while (at := next_run(last, time.time(), self._periods, self._missed, 2 * self._ttl)) > time.time():
             await settled(term.lost.wait(min(at - time.time(), LOOK_S)))
             term.require()
         return at
@@ -307,6 +363,12 @@ class PeriodicJob:
                 run = await self._call_accompanied(state, term, revision)
                 if not run.is_done and os.getpid() == self._pid:
                     await run.finish(())
+            except TimeLimitExceeded:
+                log.error(
+                    "%r has exceeded its time limit of %g s in attempt %d of the run of %s, so this process resigns",
+                    *(self, self._time_limit_s, state.attempt, time_text(state.at)),
+                )
+                raise
             except Exception:
                 term.require()  # Raises LeaseLost if another process repeats the run.
                 log.exception("%r has failed in attempt %d of the run of %s", self, state.attempt, time_text(state.at))
@@ -318,7 +380,8 @@ class PeriodicJob:
 
     async def _call_accompanied(self, state: RunState, term: Any, revision: int) -> TakenRun:
         refund = self._refund(state, revision) if self._repeats else None
-        progress = RunInProgress(self._client.sender, _id_of(self.name, state), self._period_s, refund)
+        period_s = self._periods.after(state.at) - state.at
+        progress = RunInProgress(self._client.sender, _id_of(self.name, state), period_s, refund)
         await progress.begin()
         is_interrupted = False
         try:
@@ -364,9 +427,15 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
 
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = AsyncRun(self, term, run, revision)
+        limit = asyncio.timeout(self._time_limit_s)
         async with cancelled_when_lost(term.hold):
             try:
-                result = await settled(self._call_on_loop(taken))
+                async with limit:
+                    result = await settled(self._call_on_loop(taken))
+            except TimeoutError:
+                if limit.expired():
+                    raise TimeLimitExceeded from None
+                raise
             except asyncio.CancelledError as error:
                 if is_cancelled():
                     raise
@@ -409,6 +478,7 @@ class Schedule(PeriodicJob, Closing):
         if client.sender.runner.is_closed:
             raise closed_error()
         super().__init__(client, period, job, **options)
+        self._job_threads = JobThreads(f"raftkv run of {self.name}")
         self._thread = threading.Thread(target=lambda: finished(self._run()), name=f"raftkv {self.name}", daemon=True)
         self._thread.start()
 
@@ -417,8 +487,18 @@ class Schedule(PeriodicJob, Closing):
         assert isinstance(sender, BlockingSender), f"{sender!r} does not block"
         return Lease(sender.runner, self._ttl, timeout=sender.timeout, goes_with_client=True)
 
+    def _can_call(self) -> bool:
+        return self._job_threads.has_room()
+
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = Run(self, term, run, revision)
+        if self._time_limit_s is None:
+            self._call_on_thread(taken)
+        else:
+            self._job_threads.call(lambda: self._call_on_thread(taken), self._time_limit_s)
+        return taken
+
+    def _call_on_thread(self, taken: Run) -> None:
         try:
             with ending_forked_children():
                 result = self._job(taken)
@@ -426,21 +506,13 @@ class Schedule(PeriodicJob, Closing):
             raise RuntimeError(f"the job has raised {error!r}") from error
         if not taken.is_done:
             check_result(result, may_be_awaitable=False)
-        return taken
 
     @described_by(AsyncSchedule.close)
     def close(self) -> None:
         finished(self._end())
-        if self._thread is not threading.current_thread():
+        if threading.current_thread() not in (self._thread, *self._job_threads.running()):
             self._thread.join()
 
 
 def _id_of(name: str, state: RunState) -> str:
     return f"{name}@{time_text(state.at)}"
-
-
-def _name_of(job: Callable[[Any], Any]) -> str:
-    name = getattr(job, "__name__", "")
-    if not name.isidentifier():
-        raise ConfigError(f"{job!r} has no name: pass name=, the same one in all processes")
-    return f"schedules/{name}"

@@ -1,25 +1,30 @@
 """The periods of a schedule, and the state that is stored in its key. Pure.
 
-Periods begin at the same UTC times on every host, for example at 12:00, 12:05 and 12:10 for a period of "5m".
+Periods begin at the same UTC times on every host, for example at 12:00, 12:05 and 12:10 for a period of "5m". With a
+cron expression, they begin at times of day in a time zone.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from bisect import bisect_right
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final, Literal
+from zoneinfo import ZoneInfo
 
 from raftkv.errors import ConfigError
+from raftkv.extras import how_to_install
 
 Period = str | int | timedelta
-"""The length of a period, as a text such as "5m", a number of seconds, or a `timedelta`."""
+"""The length of a period, as a text such as "5m", a number of seconds, or a `timedelta`; or a cron expression."""
 
 Missed = Literal["last", "all", "none"]
 """Says for which missed periods the job still runs later: the last one, all or none."""
 
 UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+CRON_FIELDS: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +63,77 @@ class RunState:
             raise ValueError(f"{value[:60]!r} is not the state of a schedule") from None
 
 
+class Interval:
+    """Periods of a fixed length, which begin at its multiples in UTC."""
+
+    timezone = ""
+
+    def __init__(self, seconds: int) -> None:
+        self._seconds = seconds
+        unit = [unit for unit, unit_s in UNITS_S.items() if seconds % unit_s == 0][-1]
+        self.text = f"{seconds // UNITS_S[unit]}{unit}"
+
+    def after(self, at: int) -> int:
+        """Return the beginning of the first period that begins later than `at`, in seconds since 1970."""
+        return (at // self._seconds + 1) * self._seconds
+
+
+class Cron:
+    """Periods that begin at the times of a cron expression. Changes of the clock are handled as in Debian's cron:
+
+    - A fixed time of day runs once a day: right after the change if it is skipped, and in the first pass if it repeats.
+    - An expression whose minute or hour begins with `*` runs whenever the clock shows a matching time.
+
+    Raises:
+        ConfigError: the expression or the time zone is invalid, or the extra `cron` is missing.
+    """
+
+    def __init__(self, expression: str, timezone: str | ZoneInfo) -> None:
+        try:
+            from cronsim import CronSim, CronSimError
+        except ModuleNotFoundError:
+            raise ConfigError(f"a cron expression needs the package cronsim: {how_to_install('cron')}") from None
+        self._times = CronSim
+        self.text = " ".join(expression.split())
+        self.timezone = str(timezone)
+        try:
+            self._zone = UTC if self.timezone == "UTC" else ZoneInfo(self.timezone)
+        except (LookupError, ValueError, OSError):
+            raise ConfigError(
+                f'timezone is {timezone!r}; allowed: a name such as "Europe/Berlin". A host without time zones needs '
+                "the package tzdata"
+            ) from None
+        try:
+            self.after(0)
+        except (CronSimError, StopIteration) as error:
+            raise ConfigError(
+                f"period is {expression!r}: {str(error).lower() or 'no day matches'}; allowed: minute, hour, day of the "
+                'month, month and day of the week, such as "30 3 * * mon-fri"'
+            ) from None
+
+    def after(self, at: int) -> int:
+        """See `Interval.after`."""
+        times = self._times(self.text, datetime.fromtimestamp(at, self._zone))
+        # In the second pass of a repeated hour, cronsim can return a time of the first pass.
+        while (following := int(next(times).timestamp())) <= at:
+            pass
+        return following
+
+
+def periods_of(period: Period, timezone: str | ZoneInfo | None = None) -> Interval | Cron:
+    """Return the periods that the arguments of `every` describe.
+
+    Raises:
+        ConfigError: an argument is invalid.
+    """
+    if isinstance(period, str) and len(period.split()) == CRON_FIELDS:
+        return Cron(period, "UTC" if timezone is None else timezone)
+    interval = Interval(seconds_of(period))
+    if timezone is not None:
+        raise ConfigError(f'period is {period!r}; with a timezone, it must be a cron expression such as "0 3 * * *"')
+    return interval
+
+
 def seconds_of(period: Period) -> int:
     """Return the length of a period in seconds.
 
@@ -71,26 +147,28 @@ def seconds_of(period: Period) -> int:
         seconds = period.total_seconds()
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or seconds < 1 or seconds != int(seconds):
         raise ConfigError(
-            f'period is {period!r}; it must be whole seconds, or a text such as "30s", "5m", "2h" or "1d"'
+            f'period is {period!r}; it must be whole seconds, a text such as "30s", "5m", "2h" or "1d", or a cron '
+            'expression with five fields such as "0 3 * * *"'
         )
     return int(seconds)
 
 
-def next_run(last: int, now: float, period: int, missed: Missed, grace_s: float) -> int:
+def next_run(last: int, now: float, periods: Interval | Cron, missed: Missed, grace_s: float) -> int:
     """Return the time at which the next period to run begins, which might be in the past.
 
     Args:
         last: time at which the last finished period began.
         now: current time in seconds since 1970.
-        period: length of a period in seconds.
+        periods: the times at which periods begin.
         missed: see `Missed`.
         grace_s: time that another process needs to take over. A period counts as missed if its job has not begun
             within this time.
     """
-    following = (last // period + 1) * period
-    latest = int(now) // period * period
-    at = following if missed == "all" else max(following, latest)
-    return at + period if missed == "none" and now - at > grace_s else at
+    at = periods.after(last)
+    if missed != "all" and at <= now:
+        # A binary search finds the latest period that has begun, however many were missed.
+        at += bisect_right(range(at, int(now) + 1), now, key=periods.after)
+    return periods.after(at) if missed == "none" and now - at > grace_s else at
 
 
 def time_text(at: int) -> str:

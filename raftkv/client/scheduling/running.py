@@ -6,20 +6,67 @@ import asyncio
 import inspect
 import os
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
-from typing import Any
+from datetime import timedelta
+from typing import Any, Final
 
 from raftkv.client import calls
 from raftkv.client.coordination.loop_tasks import CLEANUP_S
+from raftkv.client.limits import is_between
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import Engine
 from raftkv.errors import Cancelled, ConfigError, RequestError
 from raftkv.pb import rpc_pb2
+
+HUNG_THREADS_MAX: Final = 10
+"""While this many calls of a job hang beyond their time limit, the process leaves the schedule to others."""
+
+
+class TimeLimitExceeded(Exception):
+    """A call of a periodic job has not ended within its time limit."""
+
+
+class JobThreads:
+    """Calls a job with a time limit. Python cannot stop a thread, so each call gets one that can be left behind."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._threads: list[threading.Thread] = []
+
+    def running(self) -> list[threading.Thread]:
+        """Return the threads of the calls that have not ended."""
+        return [thread for thread in self._threads if thread.is_alive()]
+
+    def has_room(self) -> bool:
+        return len(self.running()) < HUNG_THREADS_MAX
+
+    def call(self, job: Callable[[], None], limit_s: float) -> None:
+        """Call `job`, and raise what it raises, or TimeLimitExceeded."""
+        outcome: Future[None] = Future()
+
+        def run() -> None:
+            try:
+                job()
+                outcome.set_result(None)
+            except BaseException as error:
+                outcome.set_exception(error)
+
+        thread = threading.Thread(target=run, name=self._name, daemon=True)
+        self._threads = [*self.running(), thread]
+        thread.start()
+        thread.join(limit_s)
+        if outcome.done():
+            return outcome.result()
+        if not self.has_room():
+            log.error("%d threads %r hang; this process starts no more until one ends", HUNG_THREADS_MAX, self._name)
+        raise TimeLimitExceeded
 
 
 class RunInProgress:
@@ -85,6 +132,14 @@ class RunInProgress:
                 self._period_s,
             )
             self._warn_after_s *= 2
+
+
+def checked_time_limit(limit: float | timedelta | None) -> float | None:
+    """Return a time limit in seconds, or raise ConfigError unless it is positive, or None for no limit."""
+    seconds = limit.total_seconds() if isinstance(limit, timedelta) else limit
+    if seconds is not None and not is_between(0, seconds, 1e9):
+        raise ConfigError(f"time_limit is {limit!r}; allowed: seconds greater than 0, a timedelta, or None")
+    return seconds
 
 
 def check_function(job: Callable[[Any], Any]) -> None:

@@ -212,6 +212,7 @@ async def asynchronous_generator(run: object) -> AsyncIterator[None]:
         (coroutine, {}, "is asynchronous"),
         (print, {"missed": "some"}, "missed is 'some'"),
         (print, {"ttl": 0}, "ttl is 0"),
+        (print, {"time_limit": 0}, "time_limit is 0"),
     ],
 )
 def test_wrong_arguments_of_every_are_refused(
@@ -386,3 +387,80 @@ def test_the_leader_of_a_schedule_is_logged_once(node: str, name: str, caplog: p
         assert runs.get(timeout=WAIT_S).id != runs.get(timeout=WAIT_S).id
 
     assert caplog.text.count(f":{os.getpid()} leads <raftkv schedule '{name}'>") == 1
+
+
+def test_a_cron_schedule_runs_at_its_local_time(kv: raftkv.Client, name: str) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    runs: queue.Queue[raftkv.Run] = queue.Queue()
+
+    with kv.every("0 3 1 7 *", runs.put, name=name, timezone="Europe/Berlin", missed="all"):
+        assert [runs.get(timeout=WAIT_S).id for _ in range(2)] == [
+            f"{name}@{year}-07-01T01:00:00Z" for year in (2024, 2025)
+        ]
+
+
+def test_a_run_that_exceeds_its_time_limit_is_repeated_and_can_write_nothing(
+    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    runs: queue.Queue[raftkv.Run] = queue.Queue()
+    may_end = threading.Event()
+
+    def job(run: raftkv.Run) -> None:
+        runs.put(run)
+        if run.attempt == 1:
+            may_end.wait(WAIT_S)
+
+    with kv.every("1d", job, name=name, time_limit=0.2):
+        first, second = (runs.get(timeout=WAIT_S) for _ in range(2))
+        with pytest.raises(raftkv.LeaseLost):
+            first.done(kv.op.put(f"{name}-log", "late"))
+    may_end.set()
+
+    assert (second.id, second.attempt, first.lost.is_set()) == (first.id, 2, True)
+    assert "has exceeded its time limit of 0.2 s in attempt 1" in caplog.text
+
+
+def test_a_process_whose_runs_all_hang_leaves_the_schedule_to_others(
+    node: str, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("raftkv.client.scheduling.running.HUNG_THREADS_MAX", 2)
+    attempts: queue.Queue[int] = queue.Queue()
+    may_end = threading.Event()
+
+    with raftkv.connect(node) as kv, raftkv.connect(node) as other:
+        write_state(kv, name, attempt=1, is_done=True)
+        kv.every("1d", lambda _: may_end.wait(WAIT_S), name=name, time_limit=0.01)
+        wait_for(lambda: "starts no more until one ends" in caplog.text, "error", timeout_s=WAIT_S)
+        with other.every("1d", lambda run: attempts.put(run.attempt), name=name):
+            assert attempts.get(timeout=WAIT_S) == 3
+    may_end.set()
+
+
+def test_a_run_with_a_time_limit_can_close_its_schedule(node: str, name: str) -> None:
+    schedules: queue.Queue[raftkv.Schedule] = queue.Queue()
+
+    with raftkv.connect(node) as kv:
+        write_state(kv, name, attempt=1, is_done=False)
+        schedules.put(kv.every("1d", lambda _: schedules.get().close(), name=name, time_limit=10 * WAIT_S))
+
+        wait_for(lambda: state_of(kv, name).is_done, "end of the run", timeout_s=WAIT_S)
+
+
+async def test_a_coroutine_is_cancelled_at_its_time_limit_and_repeated(kv: raftkv.Client, name: str) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    ended: asyncio.Queue[int] = asyncio.Queue()
+
+    async def job(run: raftkv.aio.AsyncRun) -> None:
+        try:
+            if run.attempt == 1:
+                await asyncio.Event().wait()
+        finally:
+            ended.put_nowait(run.attempt)
+
+    async with (
+        asyncio.timeout(WAIT_S),
+        raftkv.aio.connect(kv.endpoints) as akv,
+        akv.every("1d", job, name=name, time_limit=0.05),
+    ):
+        assert [await ended.get() for _ in range(2)] == [1, 2]

@@ -1,0 +1,220 @@
+"""Records which function each schedule runs, and how often, and lists the schedules of a store.
+
+    raftkv-schedules/NAME   the `Registration` of the process that leads the schedule NAME
+
+The record is not part of the schedule's own key, because earlier releases rewrite that key without unknown fields.
+
+A schedule without an explicit name is `schedules/FUNCTION`, as in earlier releases. The first function that registers
+this name keeps it. Any other function with the same name gets `schedules/MODULE.FUNCTION`.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+from zlib import crc32
+
+from raftkv.client import calls
+from raftkv.client.coordination import lease_calls
+from raftkv.client.scheduling.attempts import log
+from raftkv.client.scheduling.periods import Missed, RunState, next_run, periods_of
+from raftkv.client.sending import Sender
+from raftkv.client.values import KeyValue
+from raftkv.errors import ConfigError
+
+PREFIX: Final = "raftkv-schedules/"
+DEFAULT_PREFIX: Final = "schedules/"
+"""Prefix of the schedules that were created without `name`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Registration:
+    """The arguments with which a process has called `every`.
+
+    Attributes:
+        function: module and qualified name of the job.
+        source: checksum of the job's source code; 0 if it is unknown.
+        period: a length such as "5m", or a cron expression.
+        timezone: time zone of a cron expression; empty for a length.
+        missed: see `Missed`.
+        ttl: TTL of the process's lease, in seconds.
+        process: host name and process ID.
+        lease: ID of the process's lease, which shows whether it still runs.
+    """
+
+    function: str
+    source: int = 0
+    period: str
+    timezone: str = ""
+    missed: Missed = "last"
+    ttl: int = 0
+    process: str = ""
+    lease: int = 0
+
+    def __bytes__(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
+    @classmethod
+    def parse(cls, item: KeyValue | None) -> Registration | None:
+        """Parse a stored record, and ignore the fields of later releases. Returns None for any other value."""
+        if item is None:
+            return None
+        try:
+            found = item.json()
+            return cls(**{field.name: found[field.name] for field in fields(cls) if field.name in found})
+        except (ValueError, TypeError):
+            return None
+
+    @property
+    def times(self) -> str:
+        """The period or the cron expression with its time zone, for messages."""
+        return f"at {self.period!r} in {self.timezone}" if self.timezone else f"every {self.period}"
+
+    def difference(self, own: Registration) -> str:
+        """Describe what the registered process does differently from this one; empty if they agree."""
+        if (self.function, self.times) != (own.function, own.times):
+            return f"runs {self.function} {self.times}, not {own.function} {own.times}"
+        if self.source and own.source and self.source != own.source:
+            return f"runs another version of {self.function}"
+        return ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredSchedule:
+    """A schedule as the store has it.
+
+    Attributes:
+        name: name of the schedule.
+        function: module and qualified name of the job; empty if only earlier releases have run the schedule.
+        period: a length such as "5m", or a cron expression; empty like `function`.
+        timezone: time zone of a cron expression; otherwise empty.
+        processes: number of processes that lead the schedule or wait to lead it. With 0, nothing runs.
+        last_run: beginning of the last period in which the job was called; None if it was never called.
+        attempt: number of the last attempt in that period.
+        is_done: whether that run has ended or was given up.
+        next_run: beginning of the next period to run, which is in the past if it is overdue. None if the period is
+            unknown, or if it is a cron expression and this host lacks the extra `cron` or the time zone.
+    """
+
+    name: str
+    function: str
+    period: str
+    timezone: str
+    processes: int
+    last_run: datetime | None
+    attempt: int
+    is_done: bool
+    next_run: datetime | None
+
+
+def function_of(job: Callable[..., Any]) -> str:
+    """Return the module and the qualified name of a job. A script has the name under which it would be imported."""
+    module = getattr(job, "__module__", None) or ""
+    if module in ("__main__", "__mp_main__"):
+        script = sys.modules.get(module)
+        spec, file = getattr(script, "__spec__", None), getattr(script, "__file__", None)
+        module = spec.name if spec else Path(file or "__main__").stem
+    return f"{module}.{getattr(job, '__qualname__', type(job).__qualname__)}".lstrip(".")
+
+
+def source_of(job: Callable[..., Any]) -> int:
+    """Return a checksum of a job's source code; 0 if it has none, like a built-in function."""
+    try:
+        return crc32(inspect.getsource(job).encode())
+    except (OSError, TypeError, SyntaxError):
+        return 0
+
+
+def default_name(job: Callable[..., Any]) -> str:
+    """Return the name that a job's schedule gets unless another function has it.
+
+    Raises:
+        ConfigError: the job has no name.
+    """
+    name = getattr(job, "__name__", "")
+    if not name.isidentifier():
+        raise ConfigError(f"{job!r} has no name: pass name=, the same one in all processes")
+    return DEFAULT_PREFIX + name
+
+
+async def claim_name(sender: Sender, short: str, own: Registration) -> str:
+    """Return the name of a function's schedule: `short` unless another function has registered that name."""
+    qualified = DEFAULT_PREFIX + own.function
+    if await sender.send(calls.exists(PREFIX + qualified), None):
+        return qualified
+    while (item := await sender.send(calls.get(PREFIX + short), None)) is None:
+        await sender.send(calls.create(PREFIX + short, bytes(own), lease=0), None)
+    first = Registration.parse(item)
+    if first is None or first.function == own.function:
+        return short
+    log.warning(
+        "the schedule %r belongs to %s, so %s gets the new schedule %r; if the function was only moved, pass name=%r",
+        *(short, first.function, own.function, qualified, short),
+    )
+    return qualified
+
+
+async def register(sender: Sender, name: str, own: Registration) -> None:
+    """Register this process for a schedule. If another one is registered and runs, only warn of a difference."""
+    while True:
+        item = await sender.send(calls.get(PREFIX + name), None)
+        other = Registration.parse(item)
+        if other is not None and await sender.send(lease_calls.granted_ttl(other.lease), None) > 0:
+            if difference := other.difference(own):
+                log.warning(
+                    "process %s %s; this process takes over the schedule %r only after that one has ended",
+                    *(other.process, difference, name),
+                )
+            return
+        key, value = PREFIX + name, bytes(own)
+        write = calls.create(key, value, lease=0) if item is None else calls.replace(key, value, old=item, lease=0)
+        if await sender.send(write, None):
+            return
+
+
+async def stored_schedules(sender: Sender) -> list[StoredSchedule]:
+    """Return the schedules of the store, by name. A schedule that only earlier releases have run is found only if its
+    name begins with `schedules/`.
+    """
+    records, defaults = [
+        (await sender.send(calls.range_page(calls.range_request(prefix=prefix)), None)).items
+        for prefix in (PREFIX, DEFAULT_PREFIX)
+    ]
+    registered = {item.name.removeprefix(PREFIX): Registration.parse(item) for item in records}
+    found = []
+    for name in sorted({*registered, *(item.key.decode(errors="replace") for item in defaults if not item.lease)}):
+        item = await sender.send(calls.get(name), None)
+        try:
+            state = RunState.parse(b"" if item is None else item.value)
+        except ValueError:  # The schedule was deleted, or the key belongs to something else.
+            continue
+        queue = calls.count(None, None, prefix=f"{name}/", revision=0, serializable=False)
+        found.append(_described(name, state, registered.get(name), await sender.send(queue, None)))
+    return found
+
+
+def _described(name: str, state: RunState, registration: Registration | None, processes: int) -> StoredSchedule:
+    known = registration or Registration(function="", period="")
+    following = None
+    with suppress(ConfigError):  # See `StoredSchedule.next_run`.
+        periods = periods_of(known.period, known.timezone or None)
+        following = datetime.fromtimestamp(next_run(state.at, time.time(), periods, known.missed, 2 * known.ttl), UTC)
+    return StoredSchedule(
+        name=name,
+        function=known.function,
+        period=known.period,
+        timezone=known.timezone,
+        processes=processes,
+        last_run=datetime.fromtimestamp(state.at, UTC) if state.token else None,
+        attempt=state.attempt,
+        is_done=state.is_done,
+        next_run=following,
+    )

@@ -1,0 +1,142 @@
+"""The names of schedules, and the records about them."""
+
+from __future__ import annotations
+
+import queue
+import sys
+import uuid
+from collections.abc import Callable
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import raftkv
+from raftkv.client.scheduling.periods import RunState
+from raftkv.client.scheduling.registry import PREFIX, StoredSchedule, function_of, stored_schedules
+from raftkv.client.threads.forwarding import finished
+from tests.support import WAIT_S, wait_for
+
+pytestmark = pytest.mark.usefixtures("patient_leaving")
+
+LONG_AGO = RunState(1_700_000_000, 1, True, 1)
+
+
+@pytest.fixture
+def name() -> str:
+    return f"job_{uuid.uuid4().hex}"
+
+
+def function(module: str, name: str, runs: queue.Queue[str]) -> Callable[[raftkv.Run], None]:
+    """Return a job `module.name`, which reports its module and the name of its schedule."""
+
+    def job(run: raftkv.Run) -> None:
+        runs.put(f"{module} in {run.id.partition('@')[0]}")
+
+    job.__module__, job.__name__, job.__qualname__ = module, name, name
+    return job
+
+
+def listed(kv: raftkv.Client, name: str) -> StoredSchedule | None:
+    return next((one for one in finished(stored_schedules(kv.sender)) if one.name == name), None)
+
+
+def test_functions_with_the_same_name_have_separate_schedules_in_any_order_of_starts(
+    kv: raftkv.Client, name: str
+) -> None:
+    names = {"billing": f"schedules/{name}", "shop": f"schedules/shop.{name}"}
+    runs: queue.Queue[str] = queue.Queue()
+
+    for modules in (["billing", "shop"], ["shop", "billing"]):
+        with raftkv.connect(kv.endpoints) as started:
+            for module in modules:
+                kv.put(names[module], bytes(LONG_AGO))
+                schedule = started.every("1d", function(module, name, runs))
+                assert runs.get(timeout=WAIT_S) == f"{module} in {names[module]}"
+                assert schedule.name == names[module]
+
+
+def test_a_client_refuses_the_same_function_twice(kv: raftkv.Client, name: str) -> None:
+    job = function("shop", name, queue.Queue())
+
+    with kv.every("1d", job), pytest.raises(raftkv.ConfigError, match="pass another name="):
+        kv.every("1h", job)
+
+
+@pytest.mark.parametrize(
+    ("script", "text"),
+    [
+        ({"__file__": "/srv/shop.py"}, "shop.job"),
+        ({"__spec__": SimpleNamespace(name="a.b")}, "a.b.job"),
+        ({}, "__main__.job"),
+    ],
+)
+def test_a_function_of_a_script_has_the_name_of_its_module(
+    script: dict[str, Any], text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "__mp_main__", SimpleNamespace(**script))
+
+    assert function_of(function("__mp_main__", "job", queue.Queue())) == text
+
+
+def report(run: raftkv.Run) -> None:
+    pass
+
+
+def edited(run: raftkv.Run) -> None:
+    """The next version of `report`."""
+
+
+edited.__qualname__ = "report"
+
+
+@pytest.mark.parametrize(
+    ("period", "job", "text"),
+    [
+        ("1h", report, f"runs {__name__}.report every 1d, not {__name__}.report every 1h"),
+        ("1d", print, "not builtins.print every 1d"),
+        ("24h", edited, f"runs another version of {__name__}.report"),
+    ],
+)
+def test_a_process_warns_if_the_leader_runs_something_else(
+    kv: raftkv.Client, name: str, period: str, job: Any, text: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with kv.every("1d", report, name=name), raftkv.connect(kv.endpoints) as other:
+        wait_for(lambda: kv.get(name), "leader", timeout_s=WAIT_S)
+        with other.every(period, job, name=name):
+            wait_for(lambda: text in caplog.text, "warning", timeout_s=WAIT_S)
+
+
+def test_a_process_that_has_ended_causes_no_warning(
+    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    for period in ("1d", "2d"):
+        with kv.every(period, report, name=name):
+            wait_for(lambda: (one := listed(kv, name)) and one.period == period, "record", timeout_s=WAIT_S)  # noqa: B023
+
+    assert "takes over" not in caplog.text
+
+
+def test_a_schedule_is_listed_with_its_last_and_next_run(kv: raftkv.Client, name: str) -> None:
+    kv.put(name, bytes(LONG_AGO))
+
+    with kv.every("0 3 1 1 *", report, name=name, timezone="Europe/Berlin"):
+        wait_for(lambda: RunState.parse(kv.require(name).value).at > LONG_AGO.at, "run", timeout_s=WAIT_S)
+        found = listed(kv, name)
+
+    assert found is not None
+    assert found.last_run is not None
+    assert (found.function, found.timezone, found.processes) == (f"{__name__}.report", "Europe/Berlin", 1)
+    assert found.next_run == datetime(found.last_run.year + 1, 1, 1, 2, tzinfo=UTC)
+
+
+def test_a_schedule_of_an_earlier_release_is_listed_and_other_keys_are_not(kv: raftkv.Client, name: str) -> None:
+    kv.put(f"schedules/{name}", bytes(LONG_AGO))
+    kv.put_many({f"schedules/{name}-other": "blue", f"{PREFIX}schedules/{name}-other": "1"})
+
+    found = listed(kv, f"schedules/{name}")
+
+    assert found is not None
+    assert (found.last_run, found.next_run, found.processes) == (datetime.fromtimestamp(LONG_AGO.at, UTC), None, 0)
+    assert listed(kv, f"schedules/{name}-other") is None
