@@ -158,6 +158,13 @@ def cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def device_bytes_written(path: Path) -> int | None:
+    """Return the bytes that all processes have written to the block device of a path, or None if it has none."""
+    device = path.stat().st_dev
+    lines = _lines(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(lines[0].split()[6]) * 512 if lines else None  # Linux counts sectors of 512 bytes on every device.
+
+
 def allocated_bytes(path: Path) -> int:
     """Return the disk space of all files below a directory, without those that are deleted meanwhile."""
     total = 0

@@ -47,7 +47,8 @@ def benchmark(name: str) -> Callable[[Callable[..., Result]], click.Command]:
         @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
         @functools.wraps(run)
         def command(as_json: bool, **options: Any) -> None:
-            setting = {"machine": measure.machine(), "versions": _versions(options.get("systems", ()))}
+            versions = _versions([*options.get("systems", ()), options.get("system", "raftkv")])
+            setting = {"machine": measure.machine(), "versions": versions}
             result = run(**options)
             text = json.dumps({"command": sys.argv[1:]} | setting | result.figures, indent=1, default=asdict)
             RESULTS.mkdir(exist_ok=True)
@@ -73,8 +74,11 @@ def fields(values: dict[str, Any]) -> str:
 def _versions(systems: Sequence[str]) -> dict[str, str]:
     found = {"raftkv": f"{__version__} {_commit()}".strip()}
     if "etcd" in systems:
-        answer = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True)
+        if (program := shutil.which("etcd")) is None:
+            raise click.ClickException("no etcd on the PATH (Debian: apt install etcd-server)")
+        answer = subprocess.run([program, "--version"], capture_output=True, text=True, check=True)
         found["etcd"] = answer.stdout.splitlines()[0].removeprefix("etcd Version: ")
+        note(f"using etcd {found['etcd']} from {program}, the first on the PATH")
     return found
 
 
@@ -102,11 +106,7 @@ def numbers(_ctx: click.Context, _parameter: click.Parameter, value: str) -> lis
 
 
 def _systems(_ctx: click.Context, _parameter: click.Parameter, against: str | None) -> list[str]:
-    if against is None:
-        return ["raftkv"]
-    if shutil.which(against) is None:
-        raise click.ClickException(f"no {against} on the PATH (Debian: apt install etcd-server)")
-    return ["raftkv", against]
+    return ["raftkv"] if against is None else ["raftkv", against]
 
 
 option = functools.partial(click.option, show_default=True)
@@ -115,5 +115,5 @@ against_option = option(
     "systems",
     type=click.Choice(["etcd"]),
     callback=_systems,
-    help="Also measure this system, alternately with raftkv.",
+    help="Also measure this system, alternately with raftkv. Its program is the first of that name on the PATH.",
 )

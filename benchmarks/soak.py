@@ -1,233 +1,163 @@
-"""Check that memory, files and latency of three nodes stay constant during a long run with a constant load.
+"""Measure what three nodes sustain while their history is compacted, and how they behave under overload.
 
-First, the benchmark measures the maximum rate. Then the callers make puts at a fixed share of the maximum rate. Every
-few seconds, the benchmark compacts the history and takes a sample. No figure may rise in the second half of the samples
-(`benchmarks.flatness`).
+    python -m benchmarks.soak --against etcd                                     all loads and trials
+    python -m benchmarks.soak --against etcd --operation put                     one load, without trials
+    python -m benchmarks.soak --operation kubernetes --minutes 0.7 --compact-every 5     raftkv alone, briefly
+    python -m benchmarks.soak --minutes 0.3 --trial flood --flood-seconds 10     a trial after the load
+
+etcd is the first program of that name on the PATH. A compaction removes the history before the previous compaction, so
+the second compaction is the first that has work to do. docs/benchmarks.md describes the method.
 """
 
 from __future__ import annotations
 
-import asyncio
-import time
+import shutil
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import click
 import uvloop
 
-from benchmarks import measure, sampling
-from benchmarks.flatness import Verdict, judge
-from benchmarks.load import KEYS, Load, Run, fill_cluster, run_load
-from benchmarks.plots import SERIES, Line, lines, panels, save
-from benchmarks.runner import Result, benchmark, option
-from benchmarks.stores import FAILURES, OwnStore, failure_text
-from benchmarks.systems import COMMANDS, note, running
+from benchmarks import measure, soak_report
+from benchmarks.runner import Result, against_option, benchmark, option
+from benchmarks.soak_data import SHAPES, Shape
+from benchmarks.soak_run import TRIALS, Plan, Soak
+from benchmarks.systems import COMMANDS, QUOTA_BYTES, note, running, turns
 from raftkv.cli.options import FiniteRange
-from raftkv.lab.cluster import LocalCluster
 
-RATE_SHARE_MIN = 0.9
-"""Minimum rate that the load must reach, as a share of the requested rate. If the load is slower, the run fails."""
-LATENCY_FLOORS_MS = {"p50_ms": 1.0, "p99_ms": 10.0}
-
-
-@dataclass(frozen=True, kw_only=True)
-class Plan:
-    """The load and the duration of a run.
-
-    Attributes:
-        share: rate of the load, as a share of the maximum rate. With 1, the rate has no limit.
-        calibrate_s: seconds for which the maximum rate is measured. The rate is lower while nodes remove compacted
-            history.
-    """
-
-    operation: str
-    callers: int
-    minutes: float
-    share: float
-    every_s: float
-    compact_every_s: float
-    calibrate_s: float
+ALL_LOADS = ("put", "million", "kubernetes", "large")
+DISK_FACTOR = 5
+"""Disk space that three nodes need for their databases and logs, as a multiple of the stored values."""
 
 
-async def soak(cluster: LocalCluster, endpoints: list[str], plan: Plan) -> dict[str, Any]:
-    """Fill a running cluster with keys, put the load on it, and return the samples and the results of all checks."""
-    await fill_cluster(endpoints, KEYS)
-    store = OwnStore(endpoints)
-    not_compacted: list[str] = []
-    compactor = asyncio.create_task(_compact(store, plan.compact_every_s, not_compacted))
-    try:
-        rate = 0.0
-        if plan.share < 1:
-            full = await run_load(
-                [store], Load(callers=plan.callers, operation=plan.operation, seconds=plan.calibrate_s)
+def shapes_of(operations: Sequence[str], keys: int | None, size_gb: float) -> dict[str, Shape]:
+    """Return the data of each load, or raise a UsageError if the disk is too small for one of them."""
+    shapes = {}
+    for name in operations:
+        shape = SHAPES[name]
+        shapes[name] = shape.with_size(size_gb * 1e9) if name == "large" else replace(shape, keys=keys or shape.keys)
+        needed, free = DISK_FACTOR * shapes[name].stored_bytes, shutil.disk_usage(measure.scratch_directory()).free
+        if needed > free:
+            raise click.UsageError(
+                f"the load {name} needs {needed / 1e9:,.0f} GB of disk space, but {free / 1e9:,.0f} GB are free: "
+                f"lower {'--size-gb' if name == 'large' else '--keys'}"
             )
-            rate = full.per_s * plan.share
-            note(f"full rate {full.per_s:,.0f}/s; {rate:,.0f}/s from now on, for {plan.minutes:g} minutes")
-        load = Load(callers=plan.callers, operation=plan.operation, rate=rate)
-        before = await asyncio.to_thread(measure.leadership, cluster)
-        async with Run([store], load) as run:
-            samples = await _samples(cluster, run, plan, compactor)
-        after = await asyncio.to_thread(measure.leadership, cluster)
-        missing = measure.missing_revisions(before, after, acknowledged=run.writes, failed=run.failures)
-    finally:
-        compactor.cancel()
-        await asyncio.gather(compactor, return_exceptions=True)
-        await store.close()
-    reached = sum(one["per_s"] for one in samples) / len(samples)
-    return {
-        "rate": round(rate),
-        "reached": round(reached),
-        "missing_revisions": missing,
-        "not_compacted": not_compacted,
-        "samples": samples,
-    }
+    return shapes
 
 
-async def _samples(cluster: LocalCluster, run: Run, plan: Plan, compactor: asyncio.Task[None]) -> list[dict[str, Any]]:
-    began, found = time.monotonic(), []
-    while time.monotonic() - began < plan.minutes * 60:
-        seen = await run.lap(plan.every_s)
-        if compactor.done():
-            compactor.result()
-        state = await asyncio.to_thread(sampling.sample, cluster, time.monotonic() - began)
-        found.append(
-            state
-            | {
-                "per_s": round(seen.per_s),
-                "p50_ms": seen.p50_ms,
-                "p99_ms": seen.p99_ms,
-                "max_ms": round(seen.max_ms, 1),
-            }
-            | {"errors": seen.errors, "longest_gap_ms": round(seen.longest_gap_ms, 1)}
-        )
-        note(_sample_line(found[-1]))
-    return found
+def run_once(system: str, shape: Shape, plan: Plan) -> dict[str, Any]:
+    with running(system, quota_bytes=QUOTA_BYTES + shape.stored_bytes) as cluster:
+        note(f"{system}: {shape}")
+        soak = Soak(cluster, shape, plan)
+        uvloop.run(soak.run())
+    return {"system": system, "figures": soak.figures} | soak.details
 
 
-async def _compact(store: OwnStore, every_s: float, failed: list[str]) -> None:
-    """Compact the history regularly. After a failed compaction, the run continues, but counts as failed."""
-    while True:
-        await asyncio.sleep(every_s)
-        try:
-            await store.compact()
-        except FAILURES as error:
-            failed.append(failure_text(error))
-            note(f"not compacted: {failed[-1]}")
-
-
-def _sample_line(one: dict[str, Any]) -> str:
-    nodes = "  ".join(
-        f"{name} {node['private_mib']:.0f}+{node['mapped_mib']:.0f} MiB, disk {node['disk_mib']:.0f}"
-        for name, node in one["nodes"].items()
-    )
-    return (
-        f"{one['at_s'] / 60:>6.1f} min {one['per_s']:>8,}/s  p50 {one['p50_ms']:>6.2f}  p99 {one['p99_ms']:>7.2f} ms  "
-        f"errors {sum(one['errors'].values())}  term {one['term']}  {nodes}"
-    )
-
-
-def judge_all(samples: Sequence[dict[str, Any]]) -> list[Verdict]:
-    """Check whether the latency and every figure of every node stay constant."""
-    times = [one["at_s"] for one in samples]
-    latency = [
-        judge(name.removesuffix("_ms"), times, [one[name] for one in samples], unit="ms", floor=floor)
-        for name, floor in LATENCY_FLOORS_MS.items()
-    ]
-    return [*latency, *sampling.judge_nodes(samples)]
-
-
-def plot(samples: Sequence[dict[str, Any]], path: Path) -> Path:
-    """Draw rate, latency, memory and files over time."""
-    figure, (rate, latency, memory, files) = panels(4, height=2.1)
-    minutes = [one["at_s"] / 60 for one in samples]
-
-    def line(name: str, number: int) -> Line:
-        return Line(name=name.removesuffix("_ms"), x=minutes, y=[one[name] for one in samples], colour=SERIES[number])
-
-    lines(rate, "operations a second", [line("per_s", 0)], x="minutes", y="operations/s")
-    lines(latency, "latency", [line("p50_ms", 0), line("p99_ms", 1)], x="minutes", y="ms")
-    sampling.draw_nodes(memory, samples, "memory of each node", "private_mib", "mapped_mib")
-    sampling.draw_nodes(files, samples, "files of each node", "disk_mib", "log_mib")
-    return save(figure, path)
+def report(runs: Sequence[dict[str, Any]], shapes: dict[str, Shape], systems: Sequence[str], plan: Plan) -> Result:
+    text, tables = [], {}
+    for name, shape in shapes.items():
+        table = soak_report.medians([run for run in runs if run["operation"] == name], systems)
+        text += soak_report.table_lines(f"{name}: {shape}", table, systems)
+        tables[name] = {figure: soak_report.without_infinity(row) for figure, row in table.items()}
+    text.append("")
+    for run in runs:
+        verdicts = soak_report.verdicts(run["samples"])
+        run["verdicts"] = [asdict(verdict) | {"flat": verdict.flat} for verdict in verdicts]
+        run["complaints"] = soak_report.complaints(run)
+        text += [f"{run['system']}, {run['operation']}: {complaint}" for complaint in run["complaints"]]
+    if not any(run["verdicts"] for run in runs):
+        text.append("too few samples to tell whether memory, files and latency stay constant")
+    good = not any(run["complaints"] for run in runs if run["system"] == systems[0])
+    figures = {"plan": plan, "loads": shapes, "medians": tables, "good": good}
+    figures["runs"] = [run | {"figures": soak_report.without_infinity(run["figures"])} for run in runs]
+    chart = partial(soak_report.draw, runs, {name: str(shape) for name, shape in shapes.items()})
+    return Result(figures, [*text, "GOOD" if good else "NOT GOOD"], good, chart)
 
 
 @benchmark("soak")
-@option("--minutes", type=FiniteRange(min=0.1), default=30, help="Duration of the constant load, in minutes.")
+@against_option
+@option("--system", type=click.Choice(list(COMMANDS)), default="raftkv", help="System to measure alone.")
+@option(
+    "--operation",
+    "operations",
+    type=click.Choice(list(SHAPES)),
+    multiple=True,
+    help="Load to measure; can be repeated. put: 256 B on 100,000 keys. million: on a million keys. kubernetes: compare "
+    "and put 2 KB. large: the same with 2 to 20 KB, and much history. mixed: nine gets for each put.",
+)
+@option(
+    "--trial",
+    "trials",
+    type=click.Choice(TRIALS),
+    multiple=True,
+    help="Trial after each load; can be repeated. member-down: a follower is down for a while. flood: calls arrive at "
+    "three times the sustained rate. restart: a follower starts after kill -9.",
+)
+@option("--minutes", type=FiniteRange(min=0.01), default=10, help="Duration of each load, rounded to whole samples.")
+@option("--repeats", type=click.IntRange(1), default=1, help="Runs of each load and system. The table has the medians.")
+@option("--keys", type=click.IntRange(1), help="Number of keys, for all loads except large.")
+@option("--size-gb", type=FiniteRange(min=0.001), default=8, help="Size of the load large. Half of it is history.")
 @option(
     "--load",
     "share",
     type=FiniteRange(min=0, max=1, min_open=True),
-    default=0.7,
+    default=1,
     help="Load as a share of the maximum rate, which is measured first. With 1, the rate has no limit.",
 )
-@option("--callers", type=click.IntRange(1), default=1000, help="Number of concurrent callers.")
-@option("--operation", type=click.Choice(["put", "mixed"]), default="put")
-@option("--every", type=FiniteRange(0.5), default=5, help="Seconds between samples.")
-@option("--compact-every", type=FiniteRange(0.5), default=10, help="Seconds between compactions.")
 @option(
-    "--calibrate", type=FiniteRange(1), default=60, help="Duration of the measurement of the maximum rate, in seconds."
+    "--calibrate", "calibrate_s", type=FiniteRange(1), default=60, help="Seconds to measure the maximum for --load."
 )
-@option(
-    "--system",
-    "systems",
-    callback=lambda _ctx, _parameter, name: [name],
-    type=click.Choice(list(COMMANDS)),
-    default="raftkv",
-    help="System to measure.",
-)
+@option("--callers", type=click.IntRange(1), default=960, help="Number of concurrent calls.")
+@option("--connections", type=click.IntRange(1, 900), default=30, help="Connections, spread over all members.")
+@option("--every", "every_s", type=FiniteRange(0.5), default=10, help="Seconds between samples.")
+@option("--compact-every", "compact_every_s", type=FiniteRange(0.5), default=20, help="Seconds between compactions.")
+@option("--down-seconds", "down_s", type=FiniteRange(0), default=10, help="Time for which a member is down.")
+@option("--flood-seconds", "flood_s", type=FiniteRange(1), default=60, help="Duration of the flood.")
+@option("--wait-seconds", "wait_s", type=FiniteRange(1), default=120, help="Longest wait for the recovery in a trial.")
 def main(
-    minutes: float,
-    share: float,
-    callers: int,
-    operation: str,
-    every: float,
-    compact_every: float,
-    calibrate: float,
     systems: list[str],
+    system: str,
+    operations: Sequence[str],
+    trials: Sequence[str],
+    repeats: int,
+    keys: int | None,
+    size_gb: float,
+    **options: Any,
 ) -> Result:
-    """Put a load on three nodes for a long time, and check that memory, files and latency stay constant. The exit
-    status is 1 if one of these figures grows, or if there was an election, an error or a lost write.
+    """Put a load on three nodes for a long time, with compactions and a quiet client beside it. The table describes the
+    second half of that time.
+
+    The default is the load put without trials. --against without --operation and --trial measures all loads except
+    mixed, each with all trials, which takes two hours. etcd is the first program of that name on the PATH.
+
+    The exit status is 1 if raftkv's memory, files or latency grow during a load, or if there is an election, an error, a
+    lost lease or a lost write. The trials are only measured.
 
     \b
-    python -m benchmarks.soak
-    python -m benchmarks.soak --minutes 3 --load 1         full load
-    python -m benchmarks.soak --minutes 120 --operation mixed
+    python -m benchmarks.soak --against etcd
+    python -m benchmarks.soak --against etcd --operation put --repeats 3
+    python -m benchmarks.soak --operation kubernetes --minutes 0.7 --compact-every 5
+    python -m benchmarks.soak --minutes 1 --trial flood --trial member-down
+    python -m benchmarks.soak --operation large --size-gb 1 --trial restart
+    python -m benchmarks.soak --minutes 120 --operation mixed --load 0.7
     """  # noqa: D301 - click reads the \b
-    sampling.check_enough(minutes, every)
-    plan = Plan(
-        operation=operation,
-        callers=callers,
-        minutes=minutes,
-        share=share,
-        every_s=every,
-        compact_every_s=compact_every,
-        calibrate_s=calibrate,
-    )
-    (system,) = systems
-    result: dict[str, Any] = {"system": system, "plan": asdict(plan)}
-    with running(system) as cluster:
-        result |= uvloop.run(soak(cluster, measure.endpoints_leader_first(cluster), plan))
-    verdicts = judge_all(result["samples"])
-    elections = sampling.elections(result["samples"])
-    errors = sum(sum(one["errors"].values()) for one in result["samples"]) + len(result["not_compacted"])
-    kept_up = result["reached"] >= RATE_SHARE_MIN * result["rate"]
-    good = (
-        all(verdict.flat for verdict in verdicts)
-        and kept_up
-        and not (elections or errors or result["missing_revisions"])
-    )
-    result |= {"verdicts": [asdict(verdict) | {"flat": verdict.flat} for verdict in verdicts], "good": good}
-    short = "" if kept_up else f", NOT the {result['rate']:,}/s asked for"
-    text = [
-        *map(str, verdicts),
-        f"rate {result['reached']:,}/s{short}",
-        f"elections {elections}   errors {errors}   missing revisions {result['missing_revisions']}",
-        "GOOD" if good else "NOT GOOD",
+    if len(systems) == 1:
+        systems = [system]
+    elif system != "raftkv":
+        raise click.UsageError("--against compares with raftkv: leave out --system")
+    elif not operations and not trials:
+        operations, trials = ALL_LOADS, TRIALS
+    shapes = shapes_of(operations or ["put"], keys, size_gb)
+    plan = Plan(trials=list(dict.fromkeys(trials)), **options)
+    note(f"loads: {', '.join(shapes)}, for {plan.minutes:g} minutes each; trials: {', '.join(plan.trials) or 'none'}")
+    runs = [
+        {"operation": name} | run_once(measured, shape, plan)
+        for name, shape in shapes.items()
+        for _, measured in turns(systems, repeats)
     ]
-    return Result(result, text, good, partial(plot, result["samples"]))
+    return report(runs, shapes, systems, plan)
 
 
 if __name__ == "__main__":
