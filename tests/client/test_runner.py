@@ -55,6 +55,34 @@ def watches(runner: Runner) -> int:
     return runner.run(count)
 
 
+SLOW_EXIT = """
+import ctypes, os, raftkv
+from raftkv.client.threads.runner import Runner
+from raftkv.client.transport.access import Access
+libc, key = ctypes.CDLL(None), ctypes.c_uint()
+libc.pthread_key_create(ctypes.byref(key), libc.usleep)  # The destructor sleeps for as long as the value says.
+async def set_value(engine):
+    libc.pthread_setspecific(key, ctypes.c_void_p(200_000))
+runner = Runner(Access(("127.0.0.1:1",)), raftkv.Limits())
+runner.run(set_value)
+child = os.fork()
+if child == 0:
+    os._exit(0)
+assert len(os.listdir("/proc/self/task")) == 1
+os.waitpid(child, 0)
+runner.close()
+"""
+
+
+def test_a_fork_waits_for_the_destructors_of_the_clients_thread() -> None:
+    """That of OpenSSL holds a lock, which nobody would release in the child."""
+    script = SLOW_EXIT.replace("127.0.0.1:1", f"127.0.0.1:{free_port()}")
+
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
+
+    assert done.returncode == 0, done.stderr
+
+
 @pytest.mark.parametrize(
     "waiting",
     [

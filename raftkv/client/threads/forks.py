@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from collections.abc import Callable, Iterable
-from typing import Protocol
+from pathlib import Path
+from typing import Final, Protocol
+
+GONE_S: Final = 2.0
 
 
 class Parkable(Protocol):
@@ -16,6 +20,17 @@ class Parkable(Protocol):
     def resume_in_child(self) -> None: ...
 
 
+def wait_until_gone(thread: threading.Thread) -> None:
+    """Wait until Linux has ended a thread whose Python code has ended.
+
+    Before Python 3.13, `join` returns while the thread still runs the destructors of C libraries. That of OpenSSL takes
+    a lock. If the process forks at this moment, the child hangs in its first use of TLS.
+    """
+    end = time.monotonic() + GONE_S
+    while Path(f"/proc/self/task/{thread.native_id}").exists() and time.monotonic() < end:
+        time.sleep(0.0002)
+
+
 def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
     """Park the objects that `find` returns during every fork. Objects that were registered later are parked first."""
     forking = threading.Lock()  # Two threads can fork at the same time.
@@ -24,8 +39,12 @@ def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
     def before() -> None:
         forking.acquire()
         parked.extend(find())
+        threads = threading.enumerate()
         for one in parked:
             one.park()
+        for thread in threads:
+            if not thread.is_alive():
+                wait_until_gone(thread)
 
     def after(resume: Callable[[Parkable], None]) -> None:
         try:
