@@ -24,7 +24,9 @@ SELF_REPAIR: Final = 6
 """From this cluster version on, there are stored settings, several learners, spares, and a tie-breaker."""
 ONE_HISTORY: Final = 7
 """From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
-CLUSTER_VERSION: Final = 7
+MEMORY_INDEX: Final = 8
+"""From this cluster version on, data files and snapshots have no index, because each member builds it in memory."""
+CLUSTER_VERSION: Final = 8
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the

@@ -64,7 +64,7 @@ from raftkv.server.startup.reachable import with_current_host
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.snapshot import verify_snapshot
-from raftkv.state.mvcc.environment import check_host
+from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
 from raftkv.storage.files import PinnedFiles
 from raftkv.storage.refusal import record_refusal, recorded_refusal
@@ -347,6 +347,9 @@ class Server:
         with ExitStack() as opened:
             self._machine = StateMachine.open(data_dir.state_path, create=bootstrap)
             opened.callback(self._machine.close, commit=False)
+            self._machine.on_memory_index = data_dir.raise_format
+            if self._machine.has_memory_index:  # It was restored, or a crash came directly after a snapshot.
+                data_dir.raise_format()
             self._wal, recovered = Wal.open(data_dir.wal_path, files=log_files(self._drill, data_dir.files))
             opened.callback(self._wal.close)
             raft = recover_raft(

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import json
 import os
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -31,7 +32,8 @@ from raftkv.storage.peer_records import PEERS_TEMPORARY, DataMark, checksum
 from raftkv.storage.recovery import SEGMENT_NAME
 from raftkv.storage.wal import Wal, WalOptions
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""The newest format. A directory has format 1 until its database loses its index, which older releases take for damage."""
 FORMAT_FILE: Final = "raftkv.json"
 LOCK_FILE: Final = "LOCK"
 _TEMPORARY: Final = FORMAT_FILE + ".tmp"
@@ -72,6 +74,7 @@ class _Description:
     """The random ids of the last runs, oldest first."""
     first_term: Term | None = None
     """The first term of the cluster, which identifies its history even if the log and the database are damaged."""
+    format: int = 1
 
 
 class DataDir:
@@ -93,6 +96,7 @@ class DataDir:
         self.mark = DataMark(description.data_id, description.incarnation, run_id=description.run_ids[-1])
         self.earlier_run_ids = description.run_ids[:-1]
         self._description = description
+        self._describing = threading.Lock()
         self.files = files
         self._lock: int | None = lock
 
@@ -169,12 +173,20 @@ class DataDir:
 
     def record_first_term(self, term: Term) -> None:
         """Durably record the first term of the cluster. Raises DataDirError if the disk fails."""
-        self._replace(replace(self._description, first_term=term))
+        self._replace(first_term=term)
 
-    def _replace(self, description: _Description) -> None:
-        with _data_dir_errors(self.path):
+    def raise_format(self) -> None:
+        """Durably set the newest format, so that older releases refuse the directory. Raises DataDirError if the disk
+        fails.
+        """
+        if self._description.format < FORMAT:
+            self._replace(format=FORMAT)
+
+    def _replace(self, **changes: Any) -> None:
+        with self._describing, _data_dir_errors(self.path):
+            description = replace(self._description, **changes)
             _write(self.path, description, self.files)
-        self._description = description
+            self._description = description
 
     def start_over(self, identity: Identity, *, wal_options: WalOptions | None = None) -> None:
         """Delete the data of the current member, and prepare the directory for another member. The log and the state
@@ -192,7 +204,7 @@ class DataDir:
 
     def change_owner(self, identity: Identity) -> None:
         """Assign the directory to another member, if its owner never started. Raises DataDirError if the disk fails."""
-        self._replace(replace(self._description, identity=identity))
+        self._replace(identity=identity)
 
     @staticmethod
     @contextmanager
@@ -372,7 +384,7 @@ def _holder(handle: int, files: FileSystem) -> str:
 def _write(path: Path, description: _Description, files: FileSystem) -> None:
     identity = description.identity
     fields: dict[str, Any] = {
-        "format": FORMAT,
+        "format": description.format,
         "cluster_id": f"{identity.cluster_id:x}",
         "member_id": f"{identity.member_id:x}",
         "name": identity.name,
@@ -410,7 +422,7 @@ def _read(path: Path, files: FileSystem) -> _Description:
         run_ids = tuple(int(run_id, 16) for run_id in fields.get("run_ids", "").split())
         first_term = Term(*fields["first_term"]) if fields.get("first_term") else None
         data_id = int(fields["data_id"], 16)
-        return _Description(identity, data_id, fields["incarnation"], fields["complete"], run_ids, first_term)
+        return _Description(identity, data_id, fields["incarnation"], fields["complete"], run_ids, first_term, version)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise DataLostError(f"{file} is damaged: {error}") from error
 

@@ -89,7 +89,7 @@ def applied_index_is_committed_apart_from_the_data(plant: Planter) -> None:
         self._commits = getattr(self, "_commits", 0) + 1  # type: ignore[attr-defined]
         if self._commits % 2:  # type: ignore[attr-defined]
             state_machine.records.write_changed(self._store, self.records)
-        self._measure_use(self._store.txn)
+        self._measure_use(self._store)
         self._store.commit()
 
     plant(StateMachine, "_commit", commit)

@@ -151,12 +151,12 @@ def test_a_renamed_member_can_open_its_data_directory(tmp_path: Path) -> None:
 
 def test_a_data_directory_of_a_newer_format_is_refused_by_version(tmp_path: Path) -> None:
     DataDir.open(tmp_path, create=ME).close()
-    edit(tmp_path, format=2, shards=7)
+    edit(tmp_path, format=3, shards=7)
 
     with pytest.raises(DataDirError) as caught:
         DataDir.open(tmp_path, create=ME)
 
-    assert one_line(caught) == f"{tmp_path} has data format 2; this version of raftkv reads up to 1"
+    assert one_line(caught) == f"{tmp_path} has data format 3; this version of raftkv reads up to 2"
 
 
 @pytest.mark.parametrize("field", ["cluster_id", "member_id", "name", "incarnation", "complete"])

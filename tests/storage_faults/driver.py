@@ -3,7 +3,7 @@
     python -m tests.storage_faults.driver DIRECTORY DESCRIPTOR
 
 Creates or opens the data directory. Then follow elections (term and vote), appends, applied entries, commits,
-compactions, a snapshot that is made and one that is installed, and records of peers. After each promise it writes a
+compactions, the move of the index, a snapshot that is made and one that is installed, and records of peers. After each promise it writes a
 line to the descriptor. `check` tests whether a directory has everything that was promised.
 """
 
@@ -47,7 +47,8 @@ def drive(directory: Path, tell: int) -> None:
 
     data = DataDir.open(directory, create=ME, wal_options=SMALL)
     promise("incarnation", data.incarnation)
-    machine = open_machine(data.state_path)
+    machine = open_machine(data.state_path, memory_index_from=1, compact_records=2)
+    machine.on_memory_index = data.raise_format
     wal, _ = Wal.open(data.wal_path, options=SMALL)
     peers = PeerRecords(data.path)
     for term in range(1, TERMS + 1):
@@ -62,6 +63,8 @@ def drive(directory: Path, tell: int) -> None:
         machine.commit()
         promise("commit", machine.durable_index)
         if term > 1:
+            while machine.compact_some():  # Moves the index into memory.
+                pass
             wal.compact(SnapshotMeta(first, term, BOOTSTRAP.membership))
         peers.record_identity(2, DataMark(7, term, term))
         promise("peer", term)
@@ -85,6 +88,7 @@ def check(directory: Path, promised: list[tuple[str, int]]) -> Raft:
     data = DataDir.open(directory, create=ME, wal_options=SMALL)
     assert data.incarnation > most.get("incarnation", 0)
     machine = StateMachine.open(data.state_path, create=BOOTSTRAP)
+    assert not machine.has_memory_index or '"format": 2' in (directory / "raftkv.json").read_text()
     log, recovered = Wal.open(data.wal_path, options=SMALL)
     config = RaftConfig(node_id=1, election_timeout_ticks=10, heartbeat_interval_ticks=1)
     raft = recover_raft(config, log, recovered, machine, random.Random(1))

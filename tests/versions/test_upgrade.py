@@ -57,7 +57,7 @@ async def test_after_a_complete_upgrade_an_old_node_is_refused_if_the_cluster_ve
     wait_for_cluster_version(cluster.endpoints.values(), CLUSTER_VERSION)
     assert identities(cluster) == ids
     if released.cluster_version < CLUSTER_VERSION:
-        with pytest.raises(LabError, match=r"(?s)n3 exited with status.* this raftkv (knows|supports only) \d"):
+        with pytest.raises(LabError, match=r"(?s)n3 exited with status.* raftkv (knows|supports only|reads up to) \d"):
             restart_with(cluster, released, "n3")
         restart_with(cluster, today, "n3")
     else:

@@ -32,8 +32,9 @@ from raftkv.node import unapplied_entries
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
-from raftkv.state.mvcc.environment import DATA_FILE, check_host
+from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.environment import LOCK_FILE as DATABASE_LOCK_FILE
+from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import OS_FILES, DataDir, Identity
 from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, foreign_files
 from raftkv.storage.owners import owner_kept

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 from raftkv.pb import rpc_pb2
 from raftkv.state.auth import NOBODY, Caller
 from raftkv.state.lease.clock import LEAD_MAX_MS
-from raftkv.state.mvcc.environment import lmdb_errors
 from raftkv.state.mvcc.leases import Lease
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import Store
 
 NO_SUCH_LEASE_TTL = -1

@@ -10,9 +10,6 @@ schedule, plus the slices that the latest job has made due. A million compacted 
 million new ones are written. A fixed share of the thread's time would not always be enough, because the cost of puts
 and removals depends on the host and the data.
 
-Removing a record takes about as long as writing one, mostly to write the changed pages in the next commit. At 20,000
-puts/s, the removal takes a fifth to a quarter of the apply thread's time until it is complete.
-
 The schedule counts records and never measures time, so the same jobs always lead to the same schedule.
 """
 
@@ -20,9 +17,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-RECORDS_PER_RECORD = 1.25
-"""Compacted records to check for each new record. With 1, the removal would never catch up. A higher value removes them
-earlier, but leaves less time for requests meanwhile.
+RECORDS_PER_RECORD = 1.7
+"""Compacted records to check for each new record. The sweep counts a third of a record for each, so with 4/3 the removal
+would never catch up. A higher value removes them earlier, but leaves less time for requests meanwhile.
 """
 
 RECORDS_PER_JOB = 2

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import Membership
+from raftkv.version import MEMORY_INDEX
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -32,21 +33,13 @@ class StoreLimits:
     """Maximum interval between two LMDB commits. Each commit is synced, which slows down the log on the same disk, so
     commits should be rare. A crash loses nothing, because the log contains all entries since the last commit.
     """
-    commit_operations: int = 8_000
-    """A commit is due after this many operations, because changed pages stay in memory until then. Removals of
-    compacted records have a separate counter with the same limit.
-    """
-    small_index_pages: int = 8_000
-    """While the index has at most this many pages (about 250,000 versions of keys), the number of operations does not
-    trigger a commit.
-
-    Operations cannot change more pages than the index has, so frequent commits would only rewrite the same pages. The
-    value equals `commit_operations`, so both limits keep about as many changed pages in memory. The exception does not
-    apply while compacted records are being removed, because removals change additional pages.
-    """
-    commit_bytes: int = 16 << 20
+    commit_pages: int = 2_000
+    """A commit is due when about this many existing pages have changed, because nothing is applied while it writes them."""
+    commit_bytes: int = 8 << 20
     """A commit is due when the log entries since the last commit reach this total size. They stay in memory, because
     they must be applied again if LMDB loses its transaction.
     """
     compact_records: int = 100
     """Records per call of `compact_some`, which takes about 1 ms. A request might have to wait that long."""
+    memory_index_from: int = MEMORY_INDEX
+    """The cluster version at which the index moves into memory."""

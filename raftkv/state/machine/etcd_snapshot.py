@@ -37,7 +37,7 @@ from raftkv.state.machine import records
 from raftkv.state.machine.bbolt_file import BboltFile
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.users import write_users
-from raftkv.state.mvcc.environment import lmdb_errors
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.schema import NEVER_COMPACTED
 from raftkv.state.mvcc.store import Store
 from raftkv.version import ONE_HISTORY
@@ -96,7 +96,7 @@ def _committing(
     for done, (key, value) in enumerate(etcd.records(bucket), 1):
         yield key, value
         count, size = count + 1, size + len(value)
-        if count >= _LIMITS.commit_operations or size >= _LIMITS.commit_bytes:
+        if count >= _LIMITS.commit_pages or size >= _LIMITS.commit_bytes:
             store.commit()
             store.environment.grow_if_half_full()
             done_bytes += size

@@ -53,7 +53,6 @@ def snapshot_status(path: Path, *, progress: Callable[[str], object] = str) -> S
                 version = convert_etcd_snapshot(path, Path(state), progress=progress)
                 progress("computing the hash")
                 return SnapshotStatus(summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY), size, version)
-        check_state(path)
         summary = summarize(path, meta_key=records.VERSION_KEY)
         return SnapshotStatus(summary, size, etcd_storage_version(records.version_in(summary.meta)))
 

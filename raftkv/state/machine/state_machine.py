@@ -33,13 +33,13 @@ from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.short_reads import Get, read_gets
 from raftkv.state.machine.unflushed import Unflushed
-from raftkv.state.mvcc import commands
-from raftkv.state.mvcc.compaction import compact_some
-from raftkv.state.mvcc.environment import DATA_FILE, lmdb_errors
+from raftkv.state.mvcc import commands, compaction
+from raftkv.state.mvcc.environment import DATA_FILE, Reader, Use
 from raftkv.state.mvcc.hashing import StateHash, hash_committed, hash_now, resolve_hash_revision
 from raftkv.state.mvcc.history import ChangeReader, ChangeSlice
 from raftkv.state.mvcc.history_share import prepare_history_share
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.read_txns import read_txn_slices
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.selection import SLICE_KEYS
@@ -53,6 +53,8 @@ CREATING_DIRECTORY = "creating"
 """Subdirectory in which the first state is written. After a crash, the next start deletes it."""
 LARGE_ANSWER_BYTES = 64 * 1024
 """Reading a response of this size takes about 0.1 ms, and reading a megabyte about 2 ms."""
+MOVE_FACTOR = 5
+"""A slice of the index's move has this many times the records of a slice of compaction, so it overtakes the writes."""
 CHANGED_SESSIONS_MAX = 2_500
 """Maximum number of changed client sessions between two commits. Writing them takes about 20 ms."""
 
@@ -84,7 +86,7 @@ class StateMachine:
         self._judge = ReadJudge(self._store, lambda: self.records.users)
         self.leases = LeaseReads(self._store, check=self._judge.check_leases)
         """Answers requests about leases."""
-        self._bytes_in_use = 0
+        self._use = Use(0, 0, 0)
         self._unflushed = Unflushed(limits, clock)
         self._compaction_pace = CompactionPace(limits.compact_records)
         self._written_last = 0
@@ -99,6 +101,8 @@ class StateMachine:
         self.while_committing: Callable[[], AbstractContextManager[None]] = nullcontext
         """Creates a context manager that is active while a commit is written and synced. The state is frozen meanwhile.
         """
+        self.on_memory_index: Callable[[], None] = lambda: None
+        """Called when the data file loses its index, or is replaced by one without. Older releases cannot open it then."""
 
     @staticmethod
     def open(
@@ -108,7 +112,7 @@ class StateMachine:
         limits: StoreLimits | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> StateMachine:
-        """Open the state in the directory `path`. An existing state is checked before it is opened, which takes about 1
+        """Open the state in the directory `path`. An existing state is checked before it is opened, which takes about 3
         µs per record.
 
         If there is no state and `create` is set, a new state is created and synced. An existing state is not changed.
@@ -151,16 +155,12 @@ class StateMachine:
             self._store.enable_long_keys()
         self._durable_index = found.applied.index
         with self._store.environment.reader() as reader:
-            self._measure_use(reader.txn)
-        self._measure_room()
+            self._measure_use(reader)
+        self._room_bytes = self._store.environment.room_bytes
 
-    def _measure_use(self, txn: lmdb.Transaction[bytes]) -> None:
-        self._bytes_in_use = self._store.environment.bytes_in_use(txn)
-        self._unflushed.index_pages = self._store.environment.index_pages(txn)
-
-    def _measure_room(self) -> None:
-        environment = self._store.environment
-        self._room_bytes = environment.map_bytes - environment.committed_bytes
+    def _measure_use(self, view: Store | Reader) -> None:
+        self._use = self._store.environment.use(view.txn, view.index_txn)
+        self._unflushed.scattered_pages = self._use.scattered_pages
 
     # --- properties ---------------------------------------------------------------------------------------------------
 
@@ -208,16 +208,21 @@ class StateMachine:
     @property
     def removed_revision(self) -> int:
         """Revision up to which all compacted records are removed from disk. A `physical` compaction waits for this."""
-        return self._store.removed_revision
+        return self._store.swept_revision
 
     @property
     def bytes_on_disk(self) -> int:
-        return self._store.environment.file_bytes
+        """Size of the data file, and of the index wherever it is."""
+        return self._store.environment.file_bytes + self._use.memory_bytes
 
     @property
     def bytes_in_use(self) -> int:
-        """Size of the data file without free pages, at the last commit."""
-        return self._bytes_in_use
+        """`bytes_on_disk` without free pages, at the last commit. The quota therefore limits the index, too."""
+        return self._use.stored_bytes + self._use.memory_bytes
+
+    @property
+    def has_memory_index(self) -> bool:
+        return self._store.has_memory_index
 
     @property
     def clock(self) -> ClockView:
@@ -477,17 +482,21 @@ class StateMachine:
         self._durable_index = self.applied_index
         self._unflushed.clear()
         self._store.environment.grow_if_half_full()
-        self._measure_room()
+        self._room_bytes = self._store.environment.room_bytes
 
     def _commit(self) -> None:
         records.write_changed(self._store, self.records)
-        self._measure_use(self._store.txn)
+        self._measure_use(self._store)
         with self.while_committing():
             self._store.commit()
 
     def compact_due(self) -> bool:
-        """Whether the database contains compacted records that can be removed now."""
-        return self._store.removable_revision > max(0, self._store.removed_revision)
+        """Whether the database contains compacted records that can be removed now, or its index must move first."""
+        return self._is_move_due or compaction.is_due(self._store)
+
+    @property
+    def _is_move_due(self) -> bool:
+        return not self._store.has_memory_index and self.records.cluster_version >= self._limits.memory_index_from
 
     def compact_some(self) -> bool:
         """Process some expired sessions and deferred deletions or, if there are none, remove some compacted records.
@@ -511,10 +520,21 @@ class StateMachine:
             return False
         records = self._limits.compact_records
         self._compaction_pace.looked_at(records)
-        removed_before = self._store.records_removed
-        has_more = self._retry_when_full("compact", lambda: compact_some(self._store, records=records))
-        self._unflushed.note_change(removals=self._store.records_removed - removed_before)
+        if self._is_move_due:
+            self._move_index(MOVE_FACTOR * records)
+            return True
+        pages_before = self._store.pages_swept
+        has_more = self._retry_when_full("compact", lambda: compaction.compact_some(self._store, records=records))
+        self._unflushed.note_change(pages=self._store.pages_swept - pages_before)
         return has_more
+
+    def _move_index(self, records: int) -> None:
+        if self._has_deferred:
+            return  # The move and its commit would have to finish the deferred work at once.
+        if not self._retry_when_full("move the index", lambda: self._store.move_index(records=records)):
+            self._unflushed.note_change()
+            self.on_memory_index()
+            self.commit()
 
     def _do_deferred(self) -> None:
         """Delete some expired sessions, and write some tombstones of deferred deletions. There can be very many."""
@@ -526,7 +546,7 @@ class StateMachine:
             count = DELETIONS_AT_A_TIME + 2 * self._written_last
             written = self._retry_when_full("delete", lambda: self._store.write_deferred(count))
             self._compaction_pace.wrote(written)
-            self._unflushed.note_change(removals=written)
+            self._unflushed.note_change(written)
         self._written_last = 0
 
     def _finish_deferred(self) -> None:
@@ -600,6 +620,8 @@ class StateMachine:
         self._store.reopen()
         self._unflushed.clear()
         self._load()
+        if self.has_memory_index:
+            self.on_memory_index()
 
     def close(self, *, commit: bool = True) -> None:
         """Commit unless `commit` is False, wait for all snapshots in progress, and close. Call it on the owning thread."""

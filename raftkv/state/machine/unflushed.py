@@ -26,25 +26,20 @@ class Unflushed:
     def __init__(self, limits: StoreLimits, clock: Callable[[], float]) -> None:
         self._limits = limits
         self._clock = clock
-        self.index_pages = 0
-        """Number of index pages at the last commit (`Environment.index_pages`)."""
+        self.scattered_pages = 0
+        """`Use.scattered_pages` at the last commit."""
         self.clear()
 
     def clear(self) -> None:
         """Remove all entries and reset the counters, because all changes were committed."""
         self.entries: list[Entry] = []
-        self._operations = self._removals = 0
-        self._bytes = 0
+        self._operations = self._pages = self._bytes = 0
         self._since: float | None = None
 
-    def note_change(self, operations: int = 0, *, removals: int = 0) -> None:
-        """Count operations, and removals of compacted records.
-
-        They have separate counters, and a commit is due when either reaches the limit. Operations and removals often
-        change the same index pages, so committing them together writes much less data, and delays the log less.
-        """
+    def note_change(self, operations: int = 0, *, pages: int = 0) -> None:
+        """Count operations, and the pages that compaction has changed."""
         self._operations += operations
-        self._removals += removals
+        self._pages += pages
         if self._since is None:
             self._since = self._clock()
 
@@ -60,17 +55,15 @@ class Unflushed:
     @property
     def changed_bytes_max(self) -> int:
         """Upper limit for the size of all database pages that have changed since the last commit."""
-        return OPERATION_BYTES_MAX * (self._operations + self._removals) + 2 * self._bytes
+        return OPERATION_BYTES_MAX * (self._operations + self._pages) + 2 * self._bytes
 
     def is_due(self) -> bool:
-        """Return whether a commit is due, because of the number, the size or the age of the uncommitted changes."""
+        """Return whether a commit is due, because of the size or the age of the uncommitted changes."""
         if self._since is None:
             return False
         limits = self._limits
-        changes_few_pages = self.index_pages <= limits.small_index_pages and not self._removals
         return (
-            (self._operations >= limits.commit_operations and not changes_few_pages)
-            or self._removals >= limits.commit_operations
+            min(self._operations, self.scattered_pages) + self._pages >= limits.commit_pages
             or self._bytes >= limits.commit_bytes
             or self._clock() - self._since >= limits.commit_interval_s
         )

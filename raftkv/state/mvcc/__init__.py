@@ -13,6 +13,7 @@ they are compacted.
             └─ 4.1  version 0: deleted ────────┼───────┘
                                                └────────► 5.0   KeyValue(a=4, create 2, mod 5, version 3)
 
+       The index is in memory (`memory_index`). Everything else is in the data file.
        database `meta`: "mvcc" -> revision, compact revision, progress of the physical removal;
                         and the records of the state machine (applied index, members, sessions)
        databases `leases`, `lease_deadlines`, `lease_keys`: the leases with their keys
@@ -21,12 +22,13 @@ A read at revision R returns a key's last version at or below R. A value is stor
 in which it is sent to clients, so a range response only concatenates stored values. All versions of a frequently
 written key are in a separate tree in LMDB, so the last of a million versions is found as quickly as the last of three.
 
-Besides the database, only some counters, LMDB cursors and the caches of `key_blocks` and `creation_order` use memory.
+Besides the index, only some counters, a round of compaction and the caches of `key_blocks` and `creation_order` use
+memory.
 LMDB's write transaction stays open between commits, and reads use it. Reads therefore see all applied changes, even
 uncommitted ones.
 
     schema          encoding of records          validate        etcd's checks of a request, without state
-    environment     LMDB: map, readers, errors   commands        put, delete range, txn, compaction
+    environment     LMDB: maps and readers       commands        put, delete range, txn, compaction
     store           counters, put, delete, get   reading         range with all its options, in slices
     selection       finds the visible keys       key_blocks      cached counts and answers of ranges
     creation_order  keys by create revision, for the queues behind locks
@@ -34,6 +36,8 @@ uncommitted ones.
     history         changes for watches          bulk_deletions  key ranges of large deletions
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened
     leases          leases and their keys        offline_summary a summary of a file that no process has open
+    memory_index    the index in memory          index_move      moves it there from an older data file
+    obsolete        values to delete, in order   lmdb_library    LMDB's options and errors
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB
     history_share   estimates the share of old versions
@@ -43,15 +47,13 @@ uncommitted ones.
 
 LMDB has no checksums, so this package adds them. Each index entry has the checksum of its value, which every read
 checks. The store's counters also contain the sum of the hashes of all index entries. Before LMDB opens a file, the
-module `checking` reads the whole file, adds up the hashes again, and compares the result with the stored sum, so that
+module `checking` reads the whole file, computes the index and its hashes again, and compares the result with the stored sum, so that
 any damage is found. The file is checked at every start, and whenever a snapshot is received.
 
 A compaction raises the compact revision, so that all reads refuse older revisions immediately. `compaction` removes the
 records that no read can see any more, in small slices. Two nodes that have applied the same log entries have the same
-data, except that one might have removed more compacted records from disk than the other. If keys are written in random
-order, nearly every removed record is on another database page, and the next commit must write all these pages.
+data, except that one might have removed more compacted records from disk than the other.
 
-Limits: if a value is damaged while the store is open, the next read of this value detects the damage. Damage to the
-index is only detected at the next start. LMDB reuses free pages. Only `defragment` in `raftkv.state.machine` returns
+Limits: if a value is damaged while the store is open, the next read of this value detects the damage. LMDB reuses free pages. Only `defragment` in `raftkv.state.machine` returns
 free pages to the file system.
 """

@@ -1,4 +1,4 @@
-"""Checks a whole data file before LMDB opens it. The check takes about 1 µs per record.
+"""Checks a whole data file before LMDB opens it. The check takes 1 to 3 µs per record.
 
 The module `lmdb_file` checks the structure of the file, so that a lookup finds every record. This module checks the
 content of the records:
@@ -7,6 +7,7 @@ content of the records:
 - The hashes of all index entries must add up to the sum that the file contains, so no entry is missing, changed or
   duplicated.
 - Each index entry has the checksum of its value. The checksums in the index must match the stored values.
+- If the index is not in the file, its entries are computed from the values, and must add up to the same sum.
 - The hashes of all leases, with their deadlines and keys, must add up to another sum in the file.
 
 If the state is damaged, the check raises CorruptionError. A node neither uses nor repairs a damaged state: instead,
@@ -15,11 +16,19 @@ If the state is damaged, the check raises CorruptionError. A node neither uses n
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from zlib import crc32
 
+import lmdb
+from google.protobuf.message import DecodeError
+
 from raftkv.errors import DataDirError
 from raftkv.state.mvcc.lmdb_file import DUPLICATES, PageFile, Tree
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
+from raftkv.state.mvcc.memory_index import MemoryIndex, Pair, entries_of
 from raftkv.state.mvcc.schema import (
     COUNTERS,
     COUNTERS_KEY,
@@ -31,6 +40,7 @@ from raftkv.state.mvcc.schema import (
     LONG_ORDER_SALT,
     REVISION_BYTES,
     SET_HASH_MASK,
+    SWEPT_KEY,
     VERSION,
     VERSION_CHECKSUM,
     unseal,
@@ -46,9 +56,33 @@ _OLD_COUNTERS_BYTES = {32: "checksums", 44: "leases"}
 """Old file formats, by the size of their record of counters, with the feature that they lack."""
 _unpack_checksum = VERSION_CHECKSUM.unpack
 
+Found = Callable[[PageFile, list[Pair], list[Pair]], None]
+"""Receives the computed index entries of short and of long keys; at least once, if the index is not in the file."""
 
-def check_state(path: Path) -> None:
-    """Check a whole data file. The file must not be open in any process. An empty file is valid, because LMDB has not
+
+def check_and_index(path: Path, directory: Path, *, data_bytes: int) -> MemoryIndex | None:
+    """Check a data file as `check_state` does, and return its index. Returns None if the file contains the index, or
+    does not exist. For the other arguments, see `MemoryIndex`.
+    """
+    if not path.exists():
+        return None
+    memory: MemoryIndex | None = None
+    txn: lmdb.Transaction[bytes]
+
+    def found(file: PageFile, short: list[Pair], long: list[Pair]) -> None:
+        nonlocal memory, txn
+        if memory is None:
+            memory = MemoryIndex(directory, data_bytes=max(data_bytes, file.used_bytes))
+            txn = building.enter_context(memory.env.begin(write=True))
+        memory.add(txn, short, long)
+
+    with lmdb_errors("build the index"), ExitStack() as building:
+        check_state(path, found)
+    return memory
+
+
+def check_state(path: Path, found: Found = lambda file, short, long: None) -> None:
+    """Check a whole data file, to which no process may write meanwhile. An empty file is valid, because LMDB has not
     written anything to it yet.
 
     Raises:
@@ -67,41 +101,44 @@ def check_state(path: Path) -> None:
             if tree.flags != known[name] or tree.padding:
                 raise file.damaged(f"the database {name!r} is of another kind")
         if b"meta" in trees:
-            _check_records(file, trees)
+            _check_records(file, trees, found)
         file.take_free_pages()
 
 
-def _check_records(file: PageFile, trees: dict[bytes, Tree]) -> None:
-    set_hash, lease_hash = _set_hashes_of_meta(file, trees[b"meta"])
+def _check_records(file: PageFile, trees: dict[bytes, Tree], found: Found) -> None:
+    set_hash, lease_hash, has_index = _check_meta(file, trees[b"meta"])
     has_long_keys = not trees.keys().isdisjoint(_LONG_KEYS)
     missing = (_DATABASES.keys() | (_LONG_KEYS if has_long_keys else {})) - trees.keys()
     if missing:
         raise file.damaged(f"it lacks the databases {sorted(missing)}")
-    found, values_named = _sums_of_index(file, trees[b"index"], 0)
+    index_hash, values_named = _sums_of_index(file, trees[b"index"], 0)
     entries = trees[b"index"].entries
     leases = dict(_LEASES)
     if has_long_keys:
-        long_found, long_named = _sums_of_index(file, trees[b"long_index"], LONG_INDEX_SALT)
-        found += long_found + _sum_of_entries(file, trees[b"long_order"], LONG_ORDER_SALT)
+        long_hash, long_named = _sums_of_index(file, trees[b"long_index"], LONG_INDEX_SALT)
+        index_hash += long_hash + _sum_of_entries(file, trees[b"long_order"], LONG_ORDER_SALT)
         values_named += long_named
         entries += trees[b"long_index"].entries
         leases[b"long_lease_keys"] = LONG_LEASE_KEYS_SALT
-    found &= SET_HASH_MASK
-    if found != set_hash:
-        raise file.damaged(f"the set hash of the index is {found:#x}, not {set_hash:#x}")
+    values = trees[b"revisions"]
+    if not has_index:
+        index_hash += _index_values(file, values, found)
+    index_hash &= SET_HASH_MASK
+    if index_hash != set_hash:
+        raise file.damaged(f"the set hash of the index is {index_hash:#x}, not {set_hash:#x}")
     lease_found = sum(_sum_of_entries(file, trees[name], salt) for name, salt in leases.items()) & SET_HASH_MASK
     if lease_found != lease_hash:
         raise file.damaged(f"the set hash of the leases is {lease_found:#x}, not {lease_hash:#x}")
-    values = trees[b"revisions"]
-    if _sum_of_values(file, values) != values_named or entries != values.entries:
+    if has_index and (_sum_of_values(file, values) != values_named or entries != values.entries):
         raise file.damaged("the values are not those that the index names")
 
 
-def _set_hashes_of_meta(file: PageFile, meta: Tree) -> tuple[int, int]:
-    """Check every record in `meta`, and return the stored sums of the checksums of all index entries and of all leases.
-    Before the first commit, both are 0.
+def _check_meta(file: PageFile, meta: Tree) -> tuple[int, int, bool]:
+    """Check every record in `meta`. Returns the stored set hashes of the index and of the leases, which are 0 before
+    the first commit, and whether the index is in the file.
     """
     set_hash = lease_hash = 0
+    has_index = True
     for leaf in file.leaves(meta):
         for key, stored in leaf:
             if key == COUNTERS_KEY and (lacking := _OLD_COUNTERS_BYTES.get(len(stored))) is not None:
@@ -109,7 +146,24 @@ def _set_hashes_of_meta(file: PageFile, meta: Tree) -> tuple[int, int]:
             value = unseal(key, stored, file.path)
             if key == COUNTERS_KEY:
                 *_, set_hash, _, lease_hash = COUNTERS.unpack(value)
-    return set_hash, lease_hash
+            has_index &= key != SWEPT_KEY
+    return set_hash, lease_hash, has_index
+
+
+def _index_values(file: PageFile, values: Tree, found: Found) -> int:
+    """Pass the index entries of all values to `found`, and return their set hash."""
+    set_hash = 0
+    found(file, [], [])
+    for leaf in file.leaves(values):
+        try:
+            short, long, leaf_hash = entries_of(leaf)
+        except (DecodeError, struct.error) as error:
+            raise file.damaged(f"a value cannot be decoded ({error})") from error
+        if not all(key and len(packed) == VERSION.size for key, packed in short + long):
+            raise file.damaged("a value lacks its key or its revision")
+        found(file, short, long)
+        set_hash += leaf_hash
+    return set_hash
 
 
 def _sums_of_index(file: PageFile, index: Tree, salt: int) -> tuple[int, int]:

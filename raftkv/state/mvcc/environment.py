@@ -1,5 +1,5 @@
-"""An LMDB environment: opens it, grows its map, copies it, and translates its errors. `schema` and `store` define the
-content.
+"""The LMDB environments of a store: opens the data file, grows the maps, and copies the file. `schema` and `store` define
+the content.
 
 This module follows LMDB's rules:
 
@@ -13,7 +13,7 @@ This module follows LMDB's rules:
   a valid file is shorter than its header says. raftkv therefore always enlarges the file to the size of LMDB's map, so
   that only a damaged file is shorter than its header says. The unused part of the file takes no space on disk, because
   the file is sparse.
-- Every commit must be synced, so the options `MDB_NOSYNC` and `MDB_WRITEMAP` are never used.
+- Every commit of the data file must be synced, so it never has the options `MDB_NOSYNC` and `MDB_WRITEMAP`.
 - While another process has the lock file open, LMDB takes the number of the last transaction from there, even if the
   data file was replaced (`mdb_txn_renew0` in mdb.c). Whenever an environment is opened, raftkv therefore compares the
   transaction numbers in the lock file and in the data file.
@@ -21,126 +21,37 @@ This module follows LMDB's rules:
 
 from __future__ import annotations
 
-import errno
 import os
 import socket
-import struct
-import sys
 import threading
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
 from typing import Any
 
 import lmdb
 
-from raftkv.disk import NO_SPACE
 from raftkv.errors import (
     TOO_MANY_REQUESTS,
-    ConfigError,
     CorruptionError,
-    DataDirError,
-    DiskFullError,
-    RaftkvError,
     ResourceExhausted,
     StorageError,
 )
+from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
+from raftkv.state.mvcc.memory_index import MemoryIndex
 
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
 MAP_STEP_BYTES = 1 << 20
 GROWTH_FACTOR = 2
-READERS_MAX = 126
-"""Size of LMDB's reader table, which cannot grow. Every open read transaction needs a slot in this table."""
 VIEWS_MAX = 64
 """Maximum number of open read transactions of other threads, for example to write snapshots."""
 VERSIONS_PER_PAGE_MIN = 36
 """A key with more than this number of versions has index pages of its own, which LMDB's statistics do not count."""
 
-LMDB_09: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.split(".")[0]) >= 3 else {}
-"""Option of `lmdb.open` for the file format of LMDB 0.9, which `lmdb_file` reads. py-lmdb 3 can also write 1.0."""
-
-_SPACE_TEXTS = tuple(os.strerror(number) for number in NO_SPACE)
-_SHORT_WRITE_TEXT = os.strerror(errno.EIO)
-"""Text of the error that LMDB reports if only a part of a write succeeded, usually because the disk is full."""
 PIECE_BYTES = 1 << 18
-NO_SPACE_BYTES = 64 << 20
-"""A partial write counts as a full disk if fewer bytes than this are free. The limit is above 0, because a failed
-commit releases some of the space that it used.
-"""
-_CORRUPTION = (
-    lmdb.CorruptedError,
-    lmdb.PageNotFoundError,
-    lmdb.InvalidError,
-    lmdb.IncompatibleError,
-    lmdb.BadDbiError,
-)
-
-
-def check_host() -> None:
-    """Check that raftkv can store its state with this host's processor and the installed build of py-lmdb.
-
-    Raises:
-        ConfigError: the processor is not supported, or this build of py-lmdb cannot copy a state that changes.
-    """
-    if struct.calcsize("P") != 8 or sys.byteorder != "little":
-        bits = 8 * struct.calcsize("P")
-        raise ConfigError(
-            f"a node does not run on a {bits}-bit {sys.byteorder}-endian processor; allowed: 64-bit little-endian, "
-            "such as x86-64 and ARM64"
-        )
-    if lmdb.version(subpatch=True)[3] == 0:
-        raise ConfigError(
-            "this build of py-lmdb uses the system's LMDB, which cannot copy a state that changes; allowed: a build with its own "
-            "LMDB, from pip install --force-reinstall --only-binary lmdb lmdb"
-        )
-
-
-class lmdb_errors:  # noqa: N801 - used like a function
-    """A context manager that translates LMDB's exceptions to those of raftkv. `MapFullError` is not translated, because
-    the callers handle it themselves.
-
-    `place` is the path or the file descriptor to which LMDB was writing, if any.
-
-    Raises:
-        DiskFullError: the disk is full, or a disk quota is used up. If a commit fails, readers see none of its changes.
-        CorruptionError: the file is damaged.
-        StorageError: any other error.
-    """
-
-    def __init__(self, what: str, place: Path | int | None = None) -> None:
-        self._what = what
-        self._place = place
-
-    def __enter__(self) -> None:
-        return None
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if isinstance(error, lmdb.Error) and not isinstance(error, lmdb.MapFullError):
-            raise self._translated(error) from error
-
-    def _translated(self, error: lmdb.Error) -> RaftkvError:
-        if isinstance(error, lmdb.VersionMismatchError):
-            return DataDirError(f"cannot {self._what}: written by another version of LMDB")
-        if isinstance(error, _CORRUPTION):
-            return CorruptionError(f"cannot {self._what}: {error}")
-        if isinstance(error, lmdb.DiskError) or _means_no_space(str(error), self._place):
-            return DiskFullError(f"cannot {self._what}: the disk is full ({error})")
-        return StorageError(f"cannot {self._what}: {error}")
-
-
-def _means_no_space(message: str, place: Path | int | None) -> bool:
-    if any(text in message for text in _SPACE_TEXTS):
-        return True
-    if place is None or _SHORT_WRITE_TEXT not in message:
-        return False
-    disk = os.statvfs(place)
-    return disk.f_bavail * disk.f_frsize < NO_SPACE_BYTES
 
 
 class Reader:
@@ -148,9 +59,13 @@ class Reader:
     and the map cannot grow.
     """
 
-    def __init__(self, environment: Environment, txn: lmdb.Transaction[bytes]) -> None:
+    def __init__(
+        self, environment: Environment, txn: lmdb.Transaction[bytes], index_txn: lmdb.Transaction[bytes]
+    ) -> None:
         self._environment = environment
         self.txn = txn
+        self.index_txn = index_txn
+        """Shows the index at the same commit. It is `txn` itself if the index is in the data file."""
         self._open = True
 
     def close(self) -> None:
@@ -158,6 +73,7 @@ class Reader:
         if self._open:
             self._open = False
             self.txn.abort()
+            self.index_txn.abort()
             self._environment._reader_closed()
 
     def __del__(self) -> None:
@@ -179,10 +95,27 @@ class LongKeyDatabases:
     lease_keys: lmdb._Database
 
 
+@dataclass(frozen=True, slots=True)
+class Use:
+    """The size of the databases. Free pages, which LMDB uses again, do not count, and neither do the additional pages
+    of keys with more than a few dozen versions.
+
+    Attributes:
+        stored_bytes: size of the pages in the data file.
+        memory_bytes: size of the index, if it is in memory.
+        scattered_pages: estimated number of pages in the data file that operations change in random order, which are
+            those of all databases except `revisions`.
+    """
+
+    stored_bytes: int
+    memory_bytes: int
+    scattered_pages: int
+
+
 class Environment:
     """An open LMDB environment in its own directory, with its databases."""
 
-    def __init__(self, path: Path, *, map_bytes: int) -> None:
+    def __init__(self, path: Path, *, map_bytes: int, memory: MemoryIndex | None = None) -> None:
         """Open or create the environment at `path`, an existing directory.
 
         `map_bytes` is the minimum size of LMDB's memory map; the map is larger if the data file is larger. A large map
@@ -193,6 +126,8 @@ class Environment:
             StorageError: the environment cannot be opened.
         """
         self.path = path
+        self.memory = memory
+        """The index; None while it is in the data file."""
         self._readers = 0
         self._readers_changed = threading.Condition()
         data = path / DATA_FILE
@@ -210,7 +145,7 @@ class Environment:
                 # All values have the same size, but LMDB's option `dupfixed` is not set, because it saves no space
                 # here. With this option, lmdb 3.0.0 crashes when it copies an environment in which the values of one
                 # key fill a page.
-                self.index = self._env.open_db(b"index", dupsort=True)
+                self._index = self._env.open_db(b"index", dupsort=True)
                 self.leases = self._env.open_db(b"leases")
                 self.lease_deadlines = self._env.open_db(b"lease_deadlines")
                 self.lease_keys = self._env.open_db(b"lease_keys", dupsort=True)
@@ -218,23 +153,38 @@ class Environment:
                 # databases, too. Each database is created in its own transaction, so a crash can leave only some
                 # databases.
                 self.meta = self._env.open_db(b"meta")
-                self.long_keys: LongKeyDatabases | None = None
-                """None if the store has no databases for long keys yet."""
+                self._long_keys: LongKeyDatabases | None = None
                 with suppress(lmdb.NotFoundError):
-                    self.long_keys = self._open_long_keys()
+                    self._long_keys = self._open_long_keys()
         except BaseException:
             self._env.close()
             raise
 
     @property
-    def databases(self) -> tuple[lmdb._Database, ...]:
-        own = self.revisions, self.index, self.meta, self.leases, self.lease_deadlines, self.lease_keys
-        long = self.long_keys
-        return own if long is None else (*own, long.index, long.order, long.lease_keys)
+    def index(self) -> lmdb._Database:
+        """The index of the short keys, which belongs to the transaction `index_txn` of a store or a reader."""
+        return self._index if self.memory is None else self.memory.index
+
+    @property
+    def long_keys(self) -> LongKeyDatabases | None:
+        """None if the store has no databases for long keys yet."""
+        if self._long_keys is None or self.memory is None:
+            return self._long_keys
+        return LongKeyDatabases(self.memory.long_index, self.memory.long_order, self._long_keys.lease_keys)
 
     def create_long_keys(self, txn: lmdb.Transaction[bytes]) -> None:
         """Create the databases for long keys. They disappear again unless the transaction is committed."""
-        self.long_keys = self._open_long_keys(txn)
+        self._long_keys = self._open_long_keys(txn)
+
+    def forget_long_keys(self) -> None:
+        """Take note that the transaction of `create_long_keys` was aborted."""
+        self._long_keys = None
+
+    def empty_stored_index(self, txn: lmdb.Transaction[bytes]) -> None:
+        """Delete all entries of the index in the data file. Its databases stay, because readers might be using them."""
+        long = self._long_keys
+        for database in (self._index,) if long is None else (self._index, long.index, long.order):
+            txn.drop(database, delete=False)
 
     def _open_long_keys(self, txn: lmdb.Transaction[bytes] | None = None) -> LongKeyDatabases:
         """Open the databases for long keys. If they are missing, create them in `txn`, or raise lmdb.NotFoundError."""
@@ -266,8 +216,9 @@ class Environment:
         with self._readers_changed:
             with lmdb_errors("begin a read transaction"):
                 txn = self._env.begin(buffers=False)
+                index_txn = txn if self.memory is None else self.memory.env.begin(buffers=False)
             self._readers += 1
-        return Reader(self, txn)
+        return Reader(self, txn, index_txn)
 
     def view(self) -> Reader:
         """Begin a read transaction on the committed state, for use by code outside of the store.
@@ -313,32 +264,38 @@ class Environment:
     @property
     def committed_bytes(self) -> int:
         """Size of the data file up to the highest page that any commit has used, including free pages."""
-        return (self._env.info()["last_pgno"] + 1) * self.page_bytes
+        return _used_bytes(self._env)
 
-    def bytes_in_use(self, txn: lmdb.Transaction[bytes]) -> int:
-        """Return the size of the pages with data. Free pages, which LMDB uses again, do not count, and neither do the
-        additional pages of keys with more than a few dozen versions.
-        """
-        stats = [txn.stat(database) for database in self.databases]
-        return self.page_bytes * sum(one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"] for one in stats)
+    @property
+    def room_bytes(self) -> int:
+        """Size of the pages that can be added before a map is full."""
+        envs = [self._env] if self.memory is None else [self._env, self.memory.env]
+        room: int = min(env.info()["map_size"] - _used_bytes(env) for env in envs)
+        return room
 
-    def index_pages(self, txn: lmdb.Transaction[bytes]) -> int:
-        """Estimate the number of pages that operations change in random order: those of all databases except
-        `revisions`.
-        """
-        stats = [txn.stat(database) for database in self.databases if database is not self.revisions]
-        return sum(max(1, stat["leaf_pages"], stat["entries"] // VERSIONS_PER_PAGE_MIN) for stat in stats)
+    def use(self, txn: lmdb.Transaction[bytes], index_txn: lmdb.Transaction[bytes]) -> Use:
+        """Measure the databases that these transactions show."""
+        stored, memory = [self._index, self.meta, self.leases, self.lease_deadlines, self.lease_keys], self.memory
+        if (long := self._long_keys) is not None:
+            stored += long.index, long.order, long.lease_keys
+        stats = [txn.stat(database) for database in stored]
+        in_memory = [] if memory is None else [memory.index, memory.long_index, memory.long_order]
+        return Use(
+            stored_bytes=sum(map(_bytes_of, [*stats, txn.stat(self.revisions)])),
+            memory_bytes=sum(_bytes_of(index_txn.stat(database)) for database in in_memory),
+            scattered_pages=sum(max(1, one["leaf_pages"], one["entries"] // VERSIONS_PER_PAGE_MIN) for one in stats),
+        )
 
     def grow(self) -> None:
-        """Double the map. Waits for open readers. The caller must not have a write transaction open."""
+        """Double the maps. Waits for open readers. The caller must not have a write transaction open."""
         with self._readers_changed:
             self._readers_changed.wait_for(lambda: self._readers == 0)
             self._set_map(GROWTH_FACTOR * self.map_bytes)
 
     def grow_if_half_full(self) -> bool:
-        """Enlarge the map if it is half full and no read transaction is open. Never waits."""
+        """Enlarge the maps if one is half full and no read transaction is open. Never waits."""
         with self._readers_changed:
-            if self._readers or GROWTH_FACTOR * self.committed_bytes < self.map_bytes:
+            if self._readers or GROWTH_FACTOR * self.room_bytes > self.map_bytes:
                 return False
             self._set_map(GROWTH_FACTOR * self.map_bytes)
             return True
@@ -355,6 +312,8 @@ class Environment:
         with lmdb_errors("grow the map"):
             if size > self.map_bytes:
                 self._env.set_mapsize(size)
+            if self.memory is not None:
+                self.memory.grow_for(size // GROWTH_FACTOR)
 
     # --- copies and closing -------------------------------------------------------------------------------------------
 
@@ -392,6 +351,18 @@ class Environment:
         with self._readers_changed:
             self._readers_changed.wait_for(lambda: self._readers == 0)
             self._env.close()
+            if self.memory is not None:
+                self.memory.env.close()
+
+
+def _bytes_of(stat: Mapping[str, Any]) -> int:
+    size: int = stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
+    return size
+
+
+def _used_bytes(env: lmdb.Environment) -> int:
+    used: int = (env.info()["last_pgno"] + 1) * env.stat()["psize"]
+    return used
 
 
 def _open(path: Path, map_bytes: int) -> lmdb.Environment:

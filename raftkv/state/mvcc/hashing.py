@@ -18,7 +18,7 @@ from typing import Any
 import lmdb
 
 from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
-from raftkv.state.mvcc.environment import lmdb_errors
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.schema import REVISION_BYTES, VERSION, VERSION_CHECKSUM
 from raftkv.state.mvcc.store import Store
 
@@ -69,7 +69,7 @@ def hash_now(store: Store, revision: int) -> StateHash:
     """Hash the current state, including uncommitted changes, on the apply thread. Takes about 2 µs per record."""
     revision = resolve_hash_revision(store, revision)
     store.write_deferred()
-    number = hash_view(store.txn, _databases_of(store), revision, store.compact_revision)
+    number = hash_view(store.txn, store.index_txn, _databases_of(store), revision, store.compact_revision)
     return StateHash(number, store.compact_revision, revision)
 
 
@@ -80,22 +80,28 @@ def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
 
     def run() -> StateHash:
         with reader, lmdb_errors("hash"):
-            number = hash_view(reader.txn, databases, revision, compact_revision)
+            number = hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision)
             return StateHash(number, compact_revision, revision)
 
     return run
 
 
-def hash_view(txn: lmdb.Transaction[bytes], databases: Databases, revision: int, compact_revision: int) -> int:
-    """Compute the hash of the state that this LMDB transaction shows. Raises CorruptionError if a value is damaged."""
+def hash_view(
+    txn: lmdb.Transaction[bytes],
+    index_txn: lmdb.Transaction[bytes],
+    databases: Databases,
+    revision: int,
+    compact_revision: int,
+) -> int:
+    """Compute the hash of the state that these LMDB transactions show. Raises CorruptionError if a value is damaged."""
     number = 0
     # The newest version of the current key among the versions up to the compact revision.
     pending: tuple[bytes, bytes] | None = None
     with ExitStack() as cursors:
         revisions = cursors.enter_context(txn.cursor(databases.revisions))
-        indexes = [cursors.enter_context(txn.cursor(databases.index))]
+        indexes = [cursors.enter_context(index_txn.cursor(databases.index))]
         if databases.long_index is not None:
-            indexes.append(cursors.enter_context(txn.cursor(databases.long_index)))
+            indexes.append(cursors.enter_context(index_txn.cursor(databases.long_index)))
 
         def value(packed: bytes) -> bytes:
             stored: bytes = revisions.get(packed[:REVISION_BYTES], b"")

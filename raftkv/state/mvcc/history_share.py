@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.state.mvcc.environment import lmdb_errors
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, REVISION_BYTES, VERSION, user_key_of
 from raftkv.state.mvcc.store import Store
 
@@ -19,14 +19,14 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
     Raises:
         ResourceExhausted: too many snapshots or hashes of the state are in progress.
     """
-    environment, reader = store.environment, store.reader()
+    revisions, versions, reader = store.environment.revisions, store.environment.index, store.reader()
 
     def run() -> float:
         with (
             reader,
             lmdb_errors("sample the history"),
-            reader.txn.cursor(environment.revisions) as values,
-            reader.txn.cursor(environment.index) as index,
+            reader.txn.cursor(revisions) as values,
+            reader.index_txn.cursor(versions) as index,
         ):
             if not values.first():
                 return 0.0
@@ -40,9 +40,7 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
                 key = user_key_of(stored)
                 # Skip keys that are too long for LMDB, because they are in another index.
                 if len(key) <= KEY_BYTES_MAX:
-                    index.set_key(key)
-                    index.last_dup()
-                    newest = index.value()
+                    newest = index.value() if index.set_key(key) and index.last_dup() else b""
                     is_current = newest[:REVISION_BYTES] == values.key() and VERSION.unpack(newest)[3] > 0
                     sizes[is_current] += len(stored)
             return sizes[False] / max(1, sum(sizes.values()))

@@ -21,7 +21,6 @@ from zlib import crc32
 
 import lmdb
 
-from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.schema import LONG_INDEX_SALT, LONG_ORDER_SALT, REVISION_BYTES, user_key_of
 
 DIGEST_BYTES: Final = 32
@@ -35,27 +34,25 @@ class VersionIndex:
     stored in attributes, because every operation uses them.
     """
 
-    __slots__ = ("cursor", "found_version", "last_version", "put", "salt", "seek")
+    __slots__ = ("cursor", "delete", "first_version", "found_version", "last_version", "put", "salt", "seek")
 
     def __init__(self, cursor: lmdb.Cursor[bytes], salt: int) -> None:
         self.cursor = cursor
         self.put = cursor.put
+        self.delete = cursor.delete
         self.seek = cursor.set_key
+        self.first_version = cursor.get
         self.last_version = cursor.last_dup
         self.found_version = cursor.value
         self.salt = salt
         """Start value of the entries' checksums, which is different for each database."""
 
 
-class LongKeys:
-    """Reads and changes the keys that are too long for LMDB, within the store's open write transaction."""
+class KeyOrder:
+    """Reads and changes the database `long_order` through a cursor."""
 
-    def __init__(self, txn: lmdb.Transaction[bytes], environment: Environment) -> None:
-        databases = environment.long_keys
-        assert databases is not None, "long keys in a store that has none"
-        self.index = VersionIndex(txn.cursor(databases.index), LONG_INDEX_SALT)
-        self._order = txn.cursor(databases.order)
-        self._values = txn.cursor(environment.revisions)
+    def __init__(self, cursor: lmdb.Cursor[bytes]) -> None:
+        self._order = cursor
 
     def enter(self, key: bytes) -> int:
         """Add a new key to the tree of the keys' order. Returns the change of the sum of all checksums."""
@@ -94,12 +91,6 @@ class LongKeys:
                         return
                     yield key
             key = self._next(key, end, is_after=True)
-
-    def key_of(self, digest: bytes) -> bytes:
-        """Return the long key that has this digest."""
-        is_found = self.index.seek(digest)
-        assert is_found, f"no long key has the digest {digest.hex()}"
-        return user_key_of(self._values.get(self.index.found_version()[:REVISION_BYTES], b""))
 
     def _next(self, start: bytes, end: bytes | None, *, is_after: bool) -> bytes | None:
         """Return the first long key at or after `start`, or strictly after it with `is_after`. If that key is at or
@@ -154,6 +145,21 @@ class LongKeys:
             is_found = self._order.set_key(place) and self._order.delete()
             assert is_found, "the place of a key is not there"
         return _order_hash(place, after) - _order_hash(place, before)
+
+
+class LongKeys:
+    """The keys that are too long for LMDB, within the store's open write transaction."""
+
+    def __init__(self, *, index: lmdb.Cursor[bytes], order: lmdb.Cursor[bytes], values: lmdb.Cursor[bytes]) -> None:
+        self.index = VersionIndex(index, LONG_INDEX_SALT)
+        self.order = KeyOrder(order)
+        self._values = values
+
+    def key_of(self, digest: bytes) -> bytes:
+        """Return the long key that has this digest."""
+        is_found = self.index.seek(digest)
+        assert is_found, f"no long key has the digest {digest.hex()}"
+        return user_key_of(self._values.get(self.index.found_version()[:REVISION_BYTES], b""))
 
 
 def digest_of(key: bytes) -> bytes:

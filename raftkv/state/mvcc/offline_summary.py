@@ -1,16 +1,18 @@
-"""Reads a checked data file (`checking`) that no process writes to, for `snapshot status`, without locking it."""
+"""Checks and reads a data file that no process writes to, for `snapshot status`, without locking it."""
 
 from __future__ import annotations
 
-from contextlib import suppress
+import tempfile
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import lmdb
 
 from raftkv.errors import CorruptionError
-from raftkv.state.mvcc.environment import LMDB_09, lmdb_errors
+from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.hashing import Databases, hash_view
+from raftkv.state.mvcc.lmdb_library import LMDB_09, lmdb_errors
 from raftkv.state.mvcc.schema import COUNTERS, COUNTERS_KEY, VERSION, unseal
 
 
@@ -32,16 +34,18 @@ class Summary:
 
 
 def summarize(path: Path, *, meta_key: bytes) -> Summary:
-    """Return a summary of a data file that is not damaged. The file might contain further bytes after its last page.
+    """Check a data file, and return a summary. The file might contain further bytes after its last page.
 
     Args:
         path: the file.
         meta_key: key of the record to return in `Summary.meta`.
 
     Raises:
-        CorruptionError: the file contains no state.
+        CorruptionError: the file is damaged, or contains no state.
         StorageError: the file cannot be read.
     """
+    with tempfile.TemporaryDirectory(prefix="raftkv-index-") as directory:
+        memory = check_and_index(path, Path(directory), data_bytes=1 << 20)
     with (
         lmdb_errors(f"open {path}"),
         lmdb.open(
@@ -65,14 +69,18 @@ def summarize(path: Path, *, meta_key: bytes) -> Summary:
             meta = env.open_db(b"meta", create=False)
         except lmdb.NotFoundError as error:
             raise CorruptionError(f"{path} holds no state") from error
-        with env.begin() as txn:
+        if memory is not None:
+            databases = Databases(memory.index, databases.revisions, memory.long_index)
+        with env.begin() as txn, nullcontext(txn) if memory is None else memory.env.begin() as index_txn:
             found = txn.get(COUNTERS_KEY, db=meta)
             if found is None:
                 raise CorruptionError(f"{path} holds no state")
             revision, compact_revision, *_ = COUNTERS.unpack(unseal(COUNTERS_KEY, found, path))
-            number = hash_view(txn, databases, revision, compact_revision)
+            number = hash_view(txn, index_txn, databases, revision, compact_revision)
             record = txn.get(meta_key, db=meta)
-            return Summary(number, revision, _count_keys(txn, databases), record and unseal(meta_key, record, path))
+            return Summary(
+                number, revision, _count_keys(index_txn, databases), record and unseal(meta_key, record, path)
+            )
 
 
 def _count_keys(txn: lmdb.Transaction[bytes], databases: Databases) -> int:

@@ -32,6 +32,8 @@ VERSION = struct.Struct(">QQQQqI")
 checksum of the stored value. The first 16 bytes contain the mod revision, which is also the key of the stored value. If
 the field `version` is 0, the entry is a tombstone, which means that the key was deleted.
 """
+VERSION_COUNT = slice(24, 32)
+"""Position of the field `version` in a packed `VERSION`."""
 VERSION_LEASE = slice(32, 40)
 """Position of the lease's ID in a packed `VERSION`."""
 NO_LEASE = bytes(8)
@@ -45,6 +47,10 @@ hash of all leases. Each of the two hashes is a set hash: the sum of the checksu
 hash is updated with every change of an entry, and shows whether an entry is missing, changed or duplicated.
 """
 COUNTERS_KEY = b"mvcc"
+SWEPT_KEY = b"mvcc-swept"
+"""This record exists if the index is not in the data file. It has the `REVISION` at which the last round of compaction
+ended. The set hash of the index then leaves out the database `long_order`, so that it depends only on the values.
+"""
 
 LEASE_ID = struct.Struct(">q")
 """The ID of a lease, as the key of its records in the database. As in etcd, a lease ID can be any number except 0."""

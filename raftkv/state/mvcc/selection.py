@@ -148,7 +148,7 @@ def _long_keys(
     """
     assert store.long_keys is not None, "the store has no long keys"
     latest: list[Found] = []
-    for key in store.long_keys.in_range(start, end):
+    for key in store.long_keys.order.in_range(start, end):
         if len(latest) == keys:
             return latest, latest[-1][0] + b"\0"
         index, place = store.place_of(key)

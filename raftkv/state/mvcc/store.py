@@ -20,13 +20,16 @@ import lmdb
 from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
-from raftkv.state.mvcc.checking import check_state
+from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
-from raftkv.state.mvcc.environment import DATA_FILE, Environment, Reader, lmdb_errors
+from raftkv.state.mvcc.environment import DATA_FILE, Environment, Reader
+from raftkv.state.mvcc.index_move import IndexMove
 from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.leases import Leases
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex, digest_of
+from raftkv.state.mvcc.obsolete import OBSOLETE, ObsoleteValues
 from raftkv.state.mvcc.schema import (
     COUNTERS,
     COUNTERS_KEY,
@@ -36,6 +39,7 @@ from raftkv.state.mvcc.schema import (
     REVISION_BYTES,
     SET_HASH_MASK,
     SUB_MAX,
+    SWEPT_KEY,
     VERSION,
     VERSION_CHECKSUM,
     encode_key_value,
@@ -49,6 +53,9 @@ DELETIONS_AT_A_TIME = 1000
 """Number of tombstones that are written at a time, which takes about 3 ms."""
 DEFERRED_KEYS_MIN = 2_000
 """A deletion of at least this many keys takes effect at once, but its tombstones are written later, in slices."""
+
+REVISIONS_PER_PAGE = 8
+"""Values whose revisions are this close count as being on one page."""
 
 _key_of = itemgetter(0)
 _pack_revision = REVISION.pack
@@ -99,26 +106,29 @@ class Store:
     the same new revision. A write without changes gets no revision. A read within a write sees the changes so far.
 
     Invariants: `compact_revision` is never above `revision`. Records at or above the compact revision are never
-    removed. In the part of the history that compaction has processed (up to `removed_through`), each key has at most
+    removed. In the part of the history that compaction has processed (up to `walked_through`), each key has at most
     one record below the compact revision, and this record is no tombstone.
     """
 
     def __init__(self, path: Path, *, map_bytes: int) -> None:
-        """Open or create the store. An existing store is checked first, which takes about 1 µs per record.
+        """Open or create the store. An existing store is checked and indexed first, which takes about 3 µs per record.
 
         Raises:
             CorruptionError: the store is damaged (`checking`).
             StorageError: see `Environment`.
         """
-        if (path / DATA_FILE).exists():
-            check_state(path / DATA_FILE)
         self._path = path
         self._map_bytes = map_bytes
-        self.environment = Environment(path, map_bytes=map_bytes)
+        self._open()
         self.revision = 1
         self.compact_revision = NEVER_COMPACTED
         self.removed_through = (0, 0)
-        """Compaction has processed all records up to this revision and change number (main, sub)."""
+        """Compaction might have removed records up to this revision and change number (main, sub)."""
+        self.walked_through = self.swept_through = (0, 0)
+        """Positions that the walk and the last complete round of compaction have reached."""
+        self.obsolete = ObsoleteValues()
+        """The values that the walk has removed from the index, and that the sweep must delete."""
+        self.is_sweeping = False
         self.kept_at = 0
         """The compact revision at which the last removal of old records ended; 0 if the removal has not reached the
         compact revision yet. The records at this revision were kept, and can be removed after the next compaction.
@@ -126,8 +136,10 @@ class Store:
         self.dirty = False
         """Whether the store has changes that are not committed yet."""
         self.operation_counts = OperationCounts()
-        self.records_written = self.records_removed = 0
-        """Number of records that were written and removed since this node started."""
+        self.records_written = self.pages_swept = 0
+        """Number of records that were written since this node started, and estimated number of pages that compaction
+        has changed in the data file.
+        """
         self._changes = 0
         self._deferred = 0
         """Number of tombstones of the current write that are written later. `records_written` lacks them until then."""
@@ -144,6 +156,9 @@ class Store:
         self._is_interrupted = False
         """Whether the current write is between two steps. Reads then see the state before it."""
         self._txn: lmdb.Transaction[bytes] | None = None
+        self.index_txn: lmdb.Transaction[bytes]
+        """The write transaction of the index, while `txn` is open. It is `txn` if the index is in the data file."""
+        self._move: IndexMove | None = None
         self._leases = Leases(self.deferred_deletions)
         self.blocks = KeyBlocks()
         """Cache for the number of keys in ranges, and for responses to range requests."""
@@ -156,6 +171,10 @@ class Store:
         """False from the creation of the databases for long keys until the next commit; otherwise True."""
         with self.environment.reader() as reader:
             self._load(reader.txn)
+
+    def _open(self) -> None:
+        memory = check_and_index(self._path / DATA_FILE, self._path, data_bytes=self._map_bytes // 2)
+        self.environment = Environment(self._path, map_bytes=self._map_bytes, memory=memory)
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
@@ -176,17 +195,28 @@ class Store:
         """Begin a write transaction, unless one is already open."""
         if self._txn is not None:
             return
-        txn = self.environment.begin()
-        self._txn = txn
+        txn = self._txn = self.environment.begin()
         # All lookups use the same cursors, whose methods are stored in attributes, because this code runs for every
         # operation.
-        self.index_cursor = txn.cursor(self.environment.index)
         self.revisions_cursor = txn.cursor(self.environment.revisions)
-        self._index = VersionIndex(self.index_cursor, 0)
         self._put_value = self.revisions_cursor.put
         self._get_value = self.revisions_cursor.get
-        self.long_keys = None if self.environment.long_keys is None else LongKeys(txn, self.environment)
-        self._leases.begin(txn, self.environment, self.long_keys)
+        memory = self.environment.memory
+        self._begin_index(txn if memory is None else memory.env.begin(write=True))
+
+    def _begin_index(self, index_txn: lmdb.Transaction[bytes]) -> None:
+        self.index_txn = index_txn
+        self.index_cursor = index_txn.cursor(self.environment.index)
+        self.index = VersionIndex(self.index_cursor, 0)
+        self._begin_long_keys()
+
+    def _begin_long_keys(self) -> None:
+        environment, cursor = self.environment, self.index_txn.cursor
+        self.long_keys = None
+        if (databases := environment.long_keys) is not None:
+            values = self.txn.cursor(environment.revisions)
+            self.long_keys = LongKeys(index=cursor(databases.index), order=cursor(databases.order), values=values)
+        self._leases.begin(self.txn, environment, self.long_keys)
 
     def enable_long_keys(self) -> None:
         """From now on, allow keys that are too long for LMDB, which have more than KEY_BYTES_MAX bytes."""
@@ -201,8 +231,7 @@ class Store:
         them.
         """
         self.environment.create_long_keys(self.txn)
-        self.long_keys = LongKeys(self.txn, self.environment)
-        self._leases.begin(self.txn, self.environment, self.long_keys)
+        self._begin_long_keys()
         self._are_long_keys_committed = False
 
     def commit(self) -> None:
@@ -227,6 +256,9 @@ class Store:
         )
         with lmdb_errors("commit", self._path):
             txn.put(COUNTERS_KEY, seal(COUNTERS_KEY, counters), db=self.environment.meta)
+            if self.has_memory_index:
+                txn.put(SWEPT_KEY, seal(SWEPT_KEY, REVISION.pack(*self.swept_through)), db=self.environment.meta)
+                self.index_txn.commit()
             txn.commit()
         self._txn = None
         self.dirty = False
@@ -234,14 +266,18 @@ class Store:
         self.environment.clear_stale_readers()
 
     def abort(self) -> None:
-        """Undo all changes since the last commit, including the counters and `enable_long_keys`."""
+        """Undo all changes since the last commit, including the counters and `enable_long_keys`. An index in
+        memory is built again, because it lacks the values in `obsolete`.
+        """
         self._takes_long_keys = False
-        if self._txn is not None:
-            self._txn.abort()
-            self._txn = None
+        self._abort_transactions()
         if not self._are_long_keys_committed:
-            self.environment.long_keys = None
+            self.environment.forget_long_keys()
             self._are_long_keys_committed = True
+        if self.has_memory_index:
+            self.environment.memory = None  # Free its memory first.
+            data_bytes = self.environment.map_bytes // 2
+            self.environment.memory = check_and_index(self._path / DATA_FILE, self._path, data_bytes=data_bytes)
         with self.environment.reader() as reader:
             self._load(reader.txn)
 
@@ -255,14 +291,21 @@ class Store:
 
     def close(self) -> None:
         """Wait for all read transactions, and close the store on its own thread. Uncommitted changes are lost."""
-        if self._txn is not None:
-            self._txn.abort()
-            self._txn = None
+        self._abort_transactions()
         self.environment.close()
 
+    def _abort_transactions(self) -> None:
+        if self._txn is not None:
+            self._txn.abort()
+            self.index_txn.abort()
+            self._txn = None
+        if self._move is not None:
+            self._move.txn.abort()
+            self._move = None
+
     def reopen(self) -> None:
-        """Open the closed store after its data file was replaced. The caller must have checked the new file."""
-        self.environment = Environment(self._path, map_bytes=self._map_bytes)
+        """Open the closed store after its data file was replaced."""
+        self._open()
         self._are_long_keys_committed = True
         with self.environment.reader() as reader:
             self._load(reader.txn)
@@ -276,7 +319,12 @@ class Store:
         )
         self.revision, self.compact_revision = counters[0], counters[1]
         self.removed_through = (counters[2], counters[3])
-        self.kept_at = counters[2]  # An estimate, because `kept_at` is not stored.
+        swept = txn.get(SWEPT_KEY, db=self.environment.meta)
+        self.walked_through = self.swept_through = (
+            self.removed_through if swept is None else REVISION.unpack(unseal(SWEPT_KEY, swept, self._path))
+        )
+        self.obsolete, self.is_sweeping = ObsoleteValues(), False
+        self.kept_at = self.walked_through[0]  # An estimate, because `kept_at` is not stored.
         self._set_hash = counters[4]
         self._leases.load(counters[5], counters[6])
         self.bulk_deletions.clear()
@@ -285,6 +333,37 @@ class Store:
         self.dirty = False
         self.blocks.clear()
         self.creation_orders.clear()
+
+    # --- the place of the index ---------------------------------------------------------------------------------------
+
+    @property
+    def has_memory_index(self) -> bool:
+        return self.environment.memory is not None
+
+    @property
+    def is_moving_index(self) -> bool:
+        return self._move is not None
+
+    def move_index(self, *, records: int) -> bool:
+        """Move the index of some more records into memory (`index_move`), between two writes. Returns whether any are
+        left. If not, the caller must commit before it opens a reader.
+
+        Raises:
+            lmdb.MapFullError
+            CorruptionError: the values are not those that the old index names.
+        """
+        self.write_deferred()
+        txn, environment = self.txn, self.environment
+        move = self._move = self._move or IndexMove(environment)
+        if move.add_some(self.revisions_cursor, records=records, total=txn.stat(environment.revisions)["entries"]):
+            return True
+        if (move.set_hash + move.order_hash - self._set_hash) & SET_HASH_MASK:
+            raise CorruptionError(f"{self._path} is damaged: the values are not those that the index names")
+        environment.empty_stored_index(txn)
+        environment.memory, self._set_hash, self._move = move.memory, move.set_hash, None
+        self._begin_index(move.txn)
+        self.dirty = True
+        return False
 
     # --- writes -------------------------------------------------------------------------------------------------------
 
@@ -299,7 +378,7 @@ class Store:
             self._write_deferred_of([key])
         main = self.revision + 1
         sub = self._changes
-        index, place = self._index, key
+        index, place = self.index, key
         if len(key) > KEY_BYTES_MAX:
             if self.long_keys is None:
                 self._make_place_for_long_keys()
@@ -309,8 +388,8 @@ class Store:
             _, _, create, version, former, _ = _unpack_version(index.found_version())
         else:
             create = version = former = 0
-            if index is not self._index:
-                self._set_hash += self._long.enter(key)
+            if index is not self.index:
+                self._note_order(self._long.order.enter(key))
         version += 1
         if version == 1:
             create = main
@@ -354,7 +433,7 @@ class Store:
             self.begin()
         if self.deferred_deletions:
             self._write_deferred_of(map(_key_of, puts))
-        index, salt = self._index, self._index.salt
+        index, salt = self.index, self.index.salt
         seek, last_version, found_version, put_version = index.seek, index.last_version, index.found_version, index.put
         blocks, creation_orders = self.blocks or None, self.creation_orders or None
         values: list[tuple[bytes, bytes]] = []
@@ -444,7 +523,7 @@ class Store:
                 index.put(place, packed)
                 self._set_hash += crc32(place + packed, index.salt)
             return
-        salt = self._index.salt
+        salt = self.index.salt
         self.index_cursor.putmulti(list(zip(keys, versions, strict=True)))
         self._set_hash += sum(crc32(key + packed, salt) for key, packed in zip(keys, versions, strict=True))
 
@@ -531,27 +610,41 @@ class Store:
         long.
         """
         if len(key) <= KEY_BYTES_MAX:
-            return self._index, key
+            return self.index, key
         return self._long.index, digest_of(key)
 
     def leave(self, key: bytes) -> None:
         """Remove a long key after its last version was deleted from the index."""
-        self._set_hash += self._long.leave(key)
+        self._note_order(self._long.order.leave(key))
 
-    def forget(self, removed: list[tuple[bytes, bytes]]) -> None:
-        """Delete the values of versions that were removed from the index, given as (key, version).
+    def _note_order(self, change: int) -> None:
+        """Add a change of the database `long_order` to the set hash, which covers it only in the data file."""
+        if not self.has_memory_index:
+            self._set_hash += change
 
-        Only `compaction` may call this, after it has checked that no read needs these versions.
-        """
-        remove_value, revisions = self.txn.delete, self.environment.revisions
-        hashes = 0
-        for key, packed in removed:
-            is_gone = remove_value(packed[:REVISION_BYTES], b"", revisions)
-            assert is_gone, f"{key!r}: version {_unpack_version(packed)} has no value"
-            index, place = self.place_of(key)
-            hashes += crc32(place + packed, index.salt)
-        self._set_hash -= hashes
-        self.records_removed += len(removed)
+    def sweep(self, count: int) -> None:
+        """Delete the `count` oldest values of `obsolete` from the data file. The last one ends a round of compaction."""
+        values = self.obsolete.take(count)
+        delete, revisions = self.txn.delete, self.environment.revisions
+        pages = 0
+        page_end = b""
+        for revision, entry_hash in map(OBSOLETE.unpack, values):
+            is_gone = delete(revision, b"", revisions)
+            assert is_gone, f"revision {REVISION.unpack(revision)} has no value"
+            self._set_hash -= entry_hash
+            if revision >= page_end:
+                main, sub = REVISION.unpack(revision)
+                pages += 1
+                page_end = (
+                    _pack_revision(main, sub + REVISIONS_PER_PAGE)
+                    if sub
+                    else _pack_revision(main + REVISIONS_PER_PAGE, 0)
+                )
+        self.pages_swept += pages if self.has_memory_index else 2 * len(values)
+        self.operation_counts.compacted += len(values)
+        self.is_sweeping = bool(self.obsolete)
+        if not self.is_sweeping:
+            self.swept_through, self.obsolete.walked_bytes = self.walked_through, 0
 
     def in_steps(self, writing: Generator[object, None, T]) -> Generator[None, None, T]:
         """Run `writing` one step at a time. Between two steps, reads of single keys see the state before the write."""
@@ -598,8 +691,8 @@ class Store:
         former = 0
         if index.seek(place):
             former = self._last_lease_of(key)
-        elif index is not self._index:
-            self._set_hash += self._long.enter(key)
+        elif index is not self.index:
+            self._note_order(self._long.order.enter(key))
         if former != change.lease:
             self._move_to_lease(key, former, change.lease)
         if version:
@@ -748,6 +841,14 @@ class Store:
 
     @property
     def removed_revision(self) -> int:
+        """Revision up to which reads must not expect any compacted record."""
+        return _last_whole(*self.removed_through)
+
+    @property
+    def swept_revision(self) -> int:
         """Revision up to which all compacted records were removed from disk."""
-        main, sub = self.removed_through
-        return main if sub == SUB_MAX else main - 1
+        return _last_whole(*self.swept_through)
+
+
+def _last_whole(main: int, sub: int) -> int:
+    return main if sub == SUB_MAX else main - 1

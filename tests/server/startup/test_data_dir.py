@@ -226,7 +226,7 @@ def _newer_format(data_dir: Path) -> None:
     file = data_dir / "raftkv.json"
     fields = json.loads(file.read_bytes())
     fields.pop("checksum")
-    fields["format"] = 2
+    fields["format"] = 3
     fields["checksum"] = f"{zlib.crc32(json.dumps(fields, sort_keys=True).encode()):08x}"
     file.write_text(json.dumps(fields))
 
@@ -255,7 +255,7 @@ def _remove(name: str) -> Callable[[Path], None]:
 
 
 DAMAGES: dict[str, tuple[Callable[[Path], None], tuple[str, ...]]] = {
-    "newer format": (_newer_format, ("has data format 2", "reads up to 1")),
+    "newer format": (_newer_format, ("has data format 3", "reads up to 2")),
     "raftkv.json is empty": (_edit("raftkv.json", ""), ("raftkv.json is damaged",)),
     "raftkv.json is no object": (_edit("raftkv.json", "[1, 2]"), ("raftkv.json is damaged",)),
     "raftkv.json is binary": (_edit("raftkv.json", "\0\x7f\0"), ("raftkv.json is damaged",)),

@@ -24,6 +24,7 @@ from raftkv.raft import InstallSnapshot, Membership, MembershipChange, Membershi
 from raftkv.state.machine import Bootstrap, MemberTable, StateMachine, StoreLimits
 from raftkv.storage import DataDir, Identity, WalOptions, WalQueue
 from raftkv.transport.events import PeerDead, PeerLost, Received, SnapshotReceived
+from raftkv.version import MEMORY_INDEX
 from tests.sim.calls import describe
 from tests.sim.checkers import Checkers, View, Violation
 from tests.sim.record import Record
@@ -138,8 +139,8 @@ class Member:
             limits=StoreLimits(
                 map_bytes=MAP_BYTES,
                 commit_interval_s=sick.commit_interval_s,
-                commit_operations=sick.commit_operations,
-                small_index_pages=0,
+                commit_pages=sick.commit_pages,
+                memory_index_from=1 if self.id % 2 else MEMORY_INDEX,  # Snapshots pass between both layouts.
                 compact_records=sick.compact_records,
             ),
             clock=self.loop.time,

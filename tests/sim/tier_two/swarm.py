@@ -21,7 +21,7 @@ class Afflictions:
     segment_bytes: int
     log_bytes_retained: int
     commit_interval_s: float
-    commit_operations: int
+    commit_pages: int
     compact_records: int
     job_delay: int
     """Time that a job on another thread takes, such as copying a snapshot or hashing a state."""
@@ -71,7 +71,7 @@ def draw_afflictions(rng: random.Random) -> Afflictions:
         segment_bytes=choice((1024, 4096, 16384)),
         log_bytes_retained=choice((200, 1000, 5000, 1 << 20)),
         commit_interval_s=choice((0.02, 0.1, 0.5)),
-        commit_operations=choice((5, 10_000)),
+        commit_pages=choice((5, 10_000)),
         compact_records=choice((3, 500)),
         job_delay=choice((1 * MS, 10 * MS, 80 * MS)),
         watchdog_s=choice((0.03, 0.1, 10.0)),

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raftkv.state.machine import StateMachine
-from raftkv.state.machine.compaction_pace import OWED_SLICES_MAX, RECORDS_PER_RECORD
+from raftkv.state.machine.compaction_pace import OWED_SLICES_MAX
 from raftkv.state.mvcc import store
-from tests.state.machine.support import batch, compact, delete, open_machine, put
+from tests.state.machine.support import apply, batch, compact, delete, open_machine, put
 
 SLICE = 20
 KEYS = 50
@@ -32,11 +32,14 @@ def not_removed(machine: StateMachine) -> int:
     return machine.revision - max(machine.removed_revision, 1)
 
 
+@pytest.mark.parametrize("memory_index_from", [1, 2], ids=["index in memory", "index in the file"])
 @pytest.mark.parametrize("size", [1, 10, 500], ids=lambda size: f"jobs of {size}")
-def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int) -> None:
+def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, memory_index_from: int) -> None:
     """Jobs always arrive before the thread is idle, and each compaction ends before a limited amount was written."""
-    machine = open_machine(tmp_path, compact_records=SLICE, map_bytes=1 << 26)
+    machine = open_machine(tmp_path, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=memory_index_from)
     slack = OWED_SLICES_MAX * SLICE + 2 * size  # The job before the slices, and the one after them.
+    while machine.compact_some():
+        pass
     for _ in range(3):
         while not_removed(machine) < 2_000:
             write(machine, size)
@@ -44,11 +47,12 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int) -> 
         compacted, history = machine.revision, not_removed(machine)
 
         while machine.removed_revision < machine.compact_revision:
-            assert not_removed(machine) <= history + slack
+            # With the index in memory, `removed_revision` rises only at the end of a round.
+            assert machine.has_memory_index or not_removed(machine) <= history + slack
             write(machine, size)
 
         written = machine.revision - compacted
-        assert written <= history / RECORDS_PER_RECORD + slack
+        assert written <= history / 1.25 + slack
     machine.close()
 
 
@@ -92,21 +96,17 @@ def test_a_compaction_finishes_under_a_load_of_reads(tmp_path: Path) -> None:
     machine.close()
 
 
-def test_removed_revisions_count_separately_towards_the_next_commit(tmp_path: Path) -> None:
-    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000, small_index_pages=0)
-    write(machine, 999)
+def test_removed_revisions_count_towards_the_next_commit(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path, compact_records=SLICE, commit_pages=100, memory_index_from=1)
+    for _ in range(2):
+        apply(machine, *(put(b"k%d" % number) for number in range(1_000)))
     compact_now(machine)
     machine.commit()
-    while machine.compact_some():
-        assert not machine.commit_due()
-    write(machine, 998)
-    assert not machine.commit_due()
 
-    compact_now(machine)
-    while machine.compact_some():
-        pass
+    while not machine.commit_due():
+        assert machine.compact_some()
 
-    assert machine.commit_due()
+    assert 700 < machine.operation_counts.compacted < 1_000
     machine.close()
 
 
@@ -129,18 +129,4 @@ def test_a_request_after_a_large_deletion_waits_for_one_slice_of_it(
 
     assert slices == 20
     assert machine.revision == 202
-    machine.close()
-
-
-def test_operations_cause_a_commit_of_a_small_index_while_revisions_are_removed(tmp_path: Path) -> None:
-    machine = open_machine(tmp_path, compact_records=SLICE, commit_operations=1_000)
-    write(machine, 100)
-    compact_now(machine)
-    machine.commit()
-    while machine.compact_some():
-        assert not machine.commit_due()
-
-    write(machine, 1_000)
-
-    assert machine.commit_due()
     machine.close()

@@ -129,7 +129,7 @@ def test_memory_does_not_grow_with_the_file(tmp_path):
 
 
 def test_a_long_conversion_reports_its_progress(tmp_path, monkeypatch):
-    monkeypatch.setattr("raftkv.state.machine.etcd_snapshot._LIMITS", StoreLimits(commit_operations=2))
+    monkeypatch.setattr("raftkv.state.machine.etcd_snapshot._LIMITS", StoreLimits(commit_pages=2))
     (tmp_path / "etcd.db").write_bytes(SOUND)
     (tmp_path / "state").mkdir()
     lines = []

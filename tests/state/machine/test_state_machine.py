@@ -263,9 +263,7 @@ def test_a_member_publishes_its_name_and_client_urls(tmp_path: Path) -> None:
 
 def test_the_database_commit_is_due_after_a_time_a_count_or_a_size(tmp_path: Path) -> None:
     clock = Clock()
-    machine = open_machine(
-        tmp_path, clock=clock, commit_interval_s=1.0, commit_operations=3, small_index_pages=0, commit_bytes=5000
-    )
+    machine = open_machine(tmp_path, clock=clock, commit_interval_s=1.0, commit_pages=3, commit_bytes=5000)
     assert not machine.commit_due()
 
     apply(machine, put(b"a"))
@@ -289,13 +287,13 @@ def test_the_database_commit_is_due_after_a_time_a_count_or_a_size(tmp_path: Pat
 
 @pytest.mark.parametrize(("keys", "versions"), [(2000, 1), (20, 100)])
 def test_many_operations_cause_a_commit_only_if_the_index_is_large(tmp_path: Path, keys: int, versions: int) -> None:
-    machine = open_machine(tmp_path, commit_operations=3, small_index_pages=20)
+    machine = open_machine(tmp_path, commit_pages=20)
 
     apply(machine, *[put(b"%d" % number) for number in range(keys)] * versions)
     assert not machine.commit_due()
     machine.commit()
 
-    apply(machine, put(b"a"), put(b"b"), put(b"c"))
+    apply(machine, *[put(b"a")] * 20)
     assert machine.commit_due()
     machine.close()
 

@@ -30,10 +30,10 @@ USERS = [
 Change = Callable[[lmdb.Transaction, dict[str, object]], object]
 
 
-def written(path: Path, *, seed: int = 3, rounds: int = 40) -> StateMachine:
+def written(path: Path, *, seed: int = 3, rounds: int = 40, **limits: int) -> StateMachine:
     """A state with branch pages, large values, a key with many versions, deletions and compactions."""
     rng = random.Random(seed)
-    machine = open_machine(path, compact_records=20)
+    machine = open_machine(path, compact_records=20, **limits)
     if with_long_keys := seed % 2 == 1:
         apply(machine, store_pb2.Command(raise_version=CLUSTER_VERSION), *USERS)
     for _ in range(rounds):
@@ -203,7 +203,7 @@ def take_a_key_off_its_lease(txn: lmdb.Transaction, databases: dict[str, object]
 )
 def test_an_outdated_database_page_is_detected(tmp_path: Path, change: Change) -> None:
     """An older page that is still in the file could take the place of its successor."""
-    written(tmp_path).close()
+    written(tmp_path, memory_index_from=CLUSTER_VERSION + 1).close()
     change_behind_its_back(tmp_path, change)
 
     with pytest.raises(CorruptionError, match=str(tmp_path)):

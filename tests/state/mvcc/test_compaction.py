@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.errors import Compacted, FutureRevision
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.state.mvcc import commands
+from raftkv.state.mvcc import commands, compaction
 from raftkv.state.mvcc.compaction import SLICE_BYTES, compact_some
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.schema import VERSION
@@ -33,7 +33,7 @@ def compact(store: Store, revision: int) -> None:
 def records(store: Store) -> tuple[int, int]:
     """The number of values and of index entries on disk."""
     environment = store.environment
-    return tuple(store.txn.stat(database)["entries"] for database in (environment.revisions, environment.index))
+    return store.txn.stat(environment.revisions)["entries"], store.index_txn.stat(environment.index)["entries"]
 
 
 def test_compaction_keeps_one_version_of_each_existing_key(tmp_path: Path) -> None:
@@ -150,7 +150,8 @@ def test_a_huge_revision_is_removed_in_slices(tmp_path: Path) -> None:
 def stored(store: Store) -> list[list[tuple[bytes, bytes]]]:
     """All entries of the index, and all values."""
     environment = store.environment
-    return [list(store.txn.cursor(database)) for database in (environment.index, environment.revisions)]
+    values = list(store.txn.cursor(environment.revisions))
+    return [list(store.index_txn.cursor(environment.index)), values]
 
 
 def live_through(store: Store) -> None:
@@ -188,6 +189,36 @@ def test_compaction_in_slices_of_any_size_has_the_same_result(tmp_path: Path) ->
     assert len(left[0][0]) == len(left[0][1])
     at_or_below = [key for key, packed in left[0][0] if VERSION.unpack(packed)[0] <= store.compact_revision]
     assert len(at_or_below) == len(set(at_or_below)) > 80
+
+
+@pytest.mark.parametrize("round_bytes", [2000, 1 << 20])
+def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, round_bytes: int
+) -> None:
+    """With the index in memory, a restart brings back the versions whose values the sweep had not reached."""
+    monkeypatch.setattr(compaction, "ROUND_BYTES", round_bytes)
+    store = Store(tmp_path, map_bytes=MAP_BYTES)
+    live_through(store)
+    store.commit()
+    expected = hash_now(store, 0)
+    while compact_some(store, records=100):
+        pass
+    remaining = stored(store)
+    store.abort()
+    assert not store.move_index(records=1000)
+    restarts = 0
+
+    while compact_some(store, records=2):
+        if store.is_sweeping:
+            store.commit()
+            store.close()
+            store = Store(tmp_path, map_bytes=MAP_BYTES)
+            restarts += 1
+            assert hash_now(store, 0) == expected
+
+    assert restarts > 10
+    assert stored(store) == remaining
+    store.close()
 
 
 def test_a_compaction_slice_is_shorter_if_values_are_large(tmp_path: Path) -> None:

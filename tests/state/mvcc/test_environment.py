@@ -16,7 +16,8 @@ import pytest
 
 from raftkv.errors import ConfigError, CorruptionError, ResourceExhausted
 from raftkv.state.mvcc import meta
-from raftkv.state.mvcc.environment import READERS_MAX, VIEWS_MAX, Environment, check_host
+from raftkv.state.mvcc.environment import VIEWS_MAX, Environment
+from raftkv.state.mvcc.lmdb_library import READERS_MAX, check_host
 from raftkv.state.mvcc.store import Store
 
 

@@ -97,8 +97,8 @@ def test_a_range_before_a_very_long_key_does_not_read_this_key(tmp_path: Path, m
     store.enable_long_keys()
     store.put(b"b" * 100 * PIECE_BYTES, b"", 0)
     store.end_write()
-    order = CountingCursor(store.long_keys._order)
-    monkeypatch.setattr(store.long_keys, "_order", order)
+    order = CountingCursor(store.long_keys.order._order)
+    monkeypatch.setattr(store.long_keys.order, "_order", order)
 
     assert keys_from(store, b"a", b"b") == []
 

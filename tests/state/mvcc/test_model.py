@@ -84,12 +84,20 @@ class StoreAgainstModel(RuleBasedStateMachine):
     @rule(records=st.integers(1, 5))
     def remove_some(self, records: int) -> None:
         before = hash_now(self.store, 0)
-        compact_some(self.store, records=records)
+        self.remove_some_before_deletions_are_written(records)
         assert hash_now(self.store, 0) == before
 
     @rule(records=st.integers(1, 5))
     def remove_some_before_deletions_are_written(self, records: int) -> None:
-        compact_some(self.store, records=records)
+        if not self.store.is_moving_index:
+            compact_some(self.store, records=records)
+
+    @rule(records=st.sampled_from([1, 3, 1000]))
+    def move_index(self, records: int) -> None:
+        before = hash_now(self.store, 0)
+        if not self.store.has_memory_index and not self.store.move_index(records=records):
+            self.commit()
+        assert hash_now(self.store, 0) == before
 
     @rule(count=st.integers(1, 3))
     def write_deferred_deletions(self, count: int) -> None:

@@ -1,0 +1,118 @@
+"""The index as an LMDB environment in memory, which is computed from the stored values.
+
+A put on a random key changes an index page that no other put of the same commit changes. On disk, each put would cost
+a whole page, and its compaction another one. The values contain all that the index says, so the index need not be
+durable: `checking` builds it while it checks the data file. It remains an LMDB database, because a Python object per
+version would take several times the memory, and because other threads need views of it.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+import lmdb
+
+from raftkv.disk import disk_errors
+from raftkv.pb.mvcc_pb2 import KeyValue
+from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
+from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
+
+MAP_FACTOR: Final = 8
+"""The map is this many times as large as the data. An index of empty values is three times as large as they are."""
+_NAMES: Final = ("index", "index-lock")
+
+_parse = KeyValue.FromString
+_pack_rest = struct.Struct(">QQqI").pack
+"""Packs the fields of `schema.VERSION` that follow the revision."""
+
+Pair = tuple[bytes, bytes]
+
+
+def entries_of(records: Iterable[Pair]) -> tuple[list[Pair], list[Pair], int]:
+    """Return the index entries for records of the database `revisions`, as (key, version): those of short keys, those
+    of long keys, and their set hash. Raises protobuf's DecodeError or struct.error for some damaged values.
+    """
+    short: list[Pair] = []
+    long: list[Pair] = []
+    set_hash = 0
+    for revision, stored in records:
+        found = _parse(stored)
+        key = found.key
+        packed = revision + _pack_rest(found.create_revision, found.version, found.lease, crc32(stored))
+        if len(key) <= KEY_BYTES_MAX:
+            short.append((key, packed))
+            set_hash += crc32(key + packed)
+        else:
+            long.append((key, packed))
+            set_hash += crc32(digest_of(key) + packed, LONG_INDEX_SALT)
+    return short, long, set_hash
+
+
+class MemoryIndex:
+    """The databases `index`, `long_index` and `long_order` in memory. The memory is freed when the object is closed, or
+    when neither it nor one of its transactions is in use any more.
+    """
+
+    def __init__(self, directory: Path, *, data_bytes: int) -> None:
+        """Create an empty index for a data file of up to `data_bytes`. Nothing remains in `directory`."""
+        with (
+            disk_errors(f"cannot create the index in {directory}"),
+            _nameless_files(directory) as path,
+            lmdb_errors("create the index"),
+        ):
+            self.env = lmdb.open(
+                str(path),
+                map_size=MAP_FACTOR * data_bytes,
+                max_dbs=3,
+                max_readers=READERS_MAX,
+                subdir=False,
+                mode=0o600,
+                sync=False,
+                metasync=False,
+                writemap=True,
+                **LMDB_09,
+            )
+            self.index = self.env.open_db(b"index", dupsort=True)
+            self.long_index = self.env.open_db(b"long_index", dupsort=True)
+            self.long_order = self.env.open_db(b"long_order")
+
+    def grow_for(self, data_bytes: int) -> None:
+        """Make the map large enough for a data file of this size. No transaction may be open."""
+        if MAP_FACTOR * data_bytes > self.env.info()["map_size"]:
+            self.env.set_mapsize(MAP_FACTOR * data_bytes)
+
+    def add(self, txn: lmdb.Transaction[bytes], short: list[Pair], long: list[Pair]) -> int:
+        """Add the results of `entries_of`. Returns the change of the set hash of `long_order`."""
+        with txn.cursor(self.index) as cursor:
+            cursor.putmulti(short)
+        if not long:
+            return 0
+        with txn.cursor(self.long_index) as cursor, txn.cursor(self.long_order) as pieces:
+            cursor.putmulti([(digest_of(key), packed) for key, packed in long])
+            return sum(map(KeyOrder(pieces).enter, dict(long)))
+
+
+@contextmanager
+def _nameless_files(directory: Path) -> Iterator[Path]:
+    """Provide a path under which LMDB can open its two files, and remove their names afterwards.
+
+    On Linux, the names are links to files in memory, which unlike /dev/shm have no size limit in containers. Elsewhere,
+    they are ordinary files, which the kernel writes to the disk from time to time.
+    """
+    paths = [directory / name for name in _NAMES]
+    with ExitStack() as cleanup:
+        for path in paths:
+            path.unlink(missing_ok=True)  # A crash might have left it.
+            cleanup.callback(path.unlink, missing_ok=True)
+            if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
+                descriptor = os.memfd_create(f"raftkv-{path.name}")
+                cleanup.callback(os.close, descriptor)
+                path.symlink_to(f"/proc/self/fd/{descriptor}")
+        yield paths[0]
