@@ -38,7 +38,7 @@ class QuietClient:
     """A program that makes few calls to one node, and should not suffer from the load.
 
     Attributes:
-        seconds: duration of each call by its kind, including calls that failed.
+        seconds: duration of each call by its kind, including calls that failed or were cancelled.
         errors: number of failed calls by their kind.
     """
 
@@ -100,13 +100,14 @@ class QuietClient:
 
     async def _call(self, caller: LightCaller, kind: str, path: str, request: Message) -> Any:
         """Return the response, or None if the call failed."""
-        began, answer = time.perf_counter(), None
+        began = time.perf_counter()
         try:
-            answer = await caller.call(path, request)
+            return await caller.call(path, request)
         except CallEnded:
             self.errors[kind] += 1
-        self.seconds[kind].append(time.perf_counter() - began)
-        return answer
+            return None
+        finally:
+            self.seconds[kind].append(time.perf_counter() - began)
 
 
 async def seconds_until_get(endpoint: str, limit_s: float) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+from array import array
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -12,6 +13,8 @@ from typing import Final
 from benchmarks.load import KEYS, PUTS_IN_MIXED, VALUE_BYTES
 from benchmarks.stores import COMPACTION_TIMEOUT_S
 from benchmarks.systems import note
+from raftkv.aio import AsyncClient
+from raftkv.errors import RequestError
 from raftkv.lab.cluster.access import client_of
 from raftkv.pb import paths, rpc_pb2
 
@@ -19,6 +22,7 @@ _VALUES: Final = 256
 _FILL_KEYS_MAX, _FILL_BYTES_MAX = 100, 1_000_000
 """Limits of a transaction that fills the store. etcd accepts 128 operations and 1.5 MiB."""
 _FILL_CALLERS: Final = 8
+_FILL_RETRIES: Final = 10
 _NOTE_EVERY_BYTES: Final = 250_000_000
 _MESSAGE_USES: Final = 100
 """A protobuf message keeps the memory of all values that its fields ever had, so it is replaced after this many."""
@@ -80,7 +84,7 @@ class Data:
         self._values = [os.urandom(least + (most - least) * n // (_VALUES - 1)) for n in range(_VALUES)]
         self._keys_per_fill = min(_FILL_KEYS_MAX, _FILL_BYTES_MAX // most)
         self._filled_revision = 0
-        self._revisions = [0] * shape.keys
+        self._revisions = array("q", [0]) * shape.keys
         self._is_busy = bytearray(shape.keys)
         """1 for each key with a transaction in progress. A second one would fail its compare and write nothing."""
         self._renew_messages()
@@ -104,8 +108,7 @@ class Data:
 
         async def work() -> None:
             for count, batch in waiting:
-                puts = (client.op.put(self._key_format % number, random.choice(self._values)) for number in batch)
-                revision = (await client.txn().then(*puts).commit()).revision
+                revision = await self._put_all(client, batch)
                 self._filled_revision = max(self._filled_revision, revision)
                 for number in batch:
                     self._revisions[number] = max(self._revisions[number], revision)
@@ -118,6 +121,17 @@ class Data:
                     group.create_task(work())
         finally:
             await client.close()
+
+    async def _put_all(self, client: AsyncClient, numbers: Sequence[int]) -> int:
+        """Put keys in one transaction, and return its revision. A busy cluster gets several attempts."""
+        puts = [client.op.put(self._key_format % number, random.choice(self._values)) for number in numbers]
+        for _ in range(_FILL_RETRIES):
+            try:
+                return (await client.txn().then(*puts).commit()).revision
+            except RequestError as error:
+                note(f"filling continues after an error: {error}")
+                await asyncio.sleep(1)
+        return (await client.txn().then(*puts).commit()).revision
 
     def compaction_target(self, previous: int, current: int) -> int:
         """Return the revision to compact, given the store's revision at the previous compaction and now."""

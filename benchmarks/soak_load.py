@@ -13,13 +13,13 @@ from typing import Final, Self
 from benchmarks.h2load import shares_of
 from benchmarks.light_grpc import DEADLINE_S, LightConnection
 from benchmarks.soak_data import Data
-from raftkv.errors import Code, Outcome
+from raftkv.errors import TOO_MANY_REQUESTS, Code, Outcome
 from raftkv.net.grpc_status import End
 
 LATE: Final = "succeeded after the deadline"
 NOT_SENT: Final = "not sent before the deadline"
 _TICK_S: Final = 0.002
-_BURST_CALLS: Final = 8
+_BURST_CALLS: Final = 32
 """At a fixed rate, a connection gets this many calls in a row. A system call for each would cost more than the call."""
 
 
@@ -168,7 +168,8 @@ class _Lane:
         for (start, number), end, response in ended:
             if end.code is not ok:
                 settle(number, None)
-                if end.outcome is Outcome.NOT_APPLIED:
+                # etcd 3.5 sends this refusal with the code UNKNOWN.
+                if end.message == TOO_MANY_REQUESTS or end.outcome is Outcome.NOT_APPLIED:
                     tally.refused.append(now - start)
                 else:
                     tally.unknown += 1

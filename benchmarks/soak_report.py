@@ -42,7 +42,7 @@ TITLES: Final = {
     "back_elections": "member-down: elections",
     "flood_per_s": "flood: calls per second in time",
     "flood_share": "flood: as a share of the sustained rate",
-    "flood_p99_ms": "flood: p99 of these calls, ms",
+    "flood_p99_ms": "flood: p99 of the calls in time, ms",
     "flood_refused": "flood: refused as not applied",
     "flood_refused_p99_ms": "flood: p99 of a refusal, ms",
     "flood_unsent": "flood: not sent before the deadline",

@@ -131,12 +131,9 @@ class Soak:
                 total.add(tally)
         total.add(load.tally)
         after = await self._leadership()
-        missing = measure.missing_revisions(
-            before,
-            after,
-            acknowledged=total.writes + len(quiet.seconds["put"]) - quiet.errors["put"],
-            failed=total.unknown + quiet.errors["put"] + 1,  # The quiet client can be cancelled during a put.
-        )
+        unsure = quiet.errors["put"] + 1  # The last put of the quiet client might have been cancelled.
+        acknowledged = total.writes + len(quiet.seconds["put"]) - unsure
+        missing = measure.missing_revisions(before, after, acknowledged=acknowledged, failed=total.unknown + unsure)
         self.details |= {"rate": round(rate), "errors": dict(total.errors), "quiet_errors": dict(+quiet.errors)}
         self.figures |= steady_figures(samples) | {
             "elections": after.term - before.term,
@@ -217,14 +214,15 @@ class Soak:
                 samples.append(await meter.sample(tally))
             normal_s, afterwards = await recovery
         # A call of the flood that fails after the flood's end also counts.
-        errors = total.errors + afterwards.errors + load.tally.errors
+        errors, refused = total.errors + afterwards.errors + load.tally.errors, total.refused + afterwards.refused
+        per_s = statistics.fmean(one["per_s"] for one in samples[laps // 2 :])
         self.details |= {"flood_samples": samples, "flood_errors": dict(errors)}
         self.figures |= {
-            "flood_per_s": total.per_s,
-            "flood_share": total.per_s / max(1, sustained),
+            "flood_per_s": per_s,
+            "flood_share": per_s / max(1, sustained),
             "flood_p99_ms": _p99_ms(total.succeeded),
-            "flood_refused": len(total.refused) + len(afterwards.refused),
-            "flood_refused_p99_ms": _p99_ms(total.refused),
+            "flood_refused": len(refused),
+            "flood_refused_p99_ms": _p99_ms(refused),
             "flood_unsent": errors[NOT_SENT],
             "flood_errors": errors.total() - errors[NOT_SENT],
             "flood_conflicts": total.conflicts,
@@ -296,10 +294,11 @@ def _sample_line(one: dict[str, Any]) -> str:
     cpu = " ".join(
         f"{name}{'*' * (name == one['leader'])} {used / writes * 1e6:.0f}" for name, used in one["used_cpu_s"].items()
     )
+    quiet = f"{_p99_ms(one['quiet_s']['put']):.0f}" if one["quiet_s"]["put"] else "none"
     disk = "" if one["device_bytes"] is None else f", {one['device_bytes'] / writes / len(one['nodes']):,.0f} B"
     return (
         f"{one['at_s']:>5.0f} s {one['per_s']:>7,}/s  p99 {one['p99_ms']:>5.0f} ms, quiet put "
-        f"{_p99_ms(one['quiet_s']['put']):>4.0f}  per write: {cpu} µs{disk}  {_private_mib([one]):.0f} MiB  "
+        f"{quiet:>4}  per write: {cpu} µs{disk}  {_private_mib([one]):.0f} MiB  "
         f"term {one['term']}  refused {one['refused']}  errors {sum(one['errors'].values())}"
     )
 
