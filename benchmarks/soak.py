@@ -28,8 +28,8 @@ from benchmarks.systems import COMMANDS, QUOTA_BYTES, note, running, turns
 from raftkv.cli.options import FiniteRange
 
 ALL_LOADS = ("put", "million", "kubernetes", "large")
-DISK_FACTOR = 5
-"""Disk space that three nodes need for their databases and logs, as a multiple of the stored values."""
+DISK_FACTOR = 6
+"""Disk space that three nodes need for their databases, logs and a snapshot, as a multiple of the stored values."""
 
 
 def shapes_of(operations: Sequence[str], keys: int | None, size_gb: float) -> dict[str, Shape]:

@@ -19,9 +19,11 @@ from raftkv.lab.cluster.access import client_of
 from raftkv.pb import paths, rpc_pb2
 
 _VALUES: Final = 256
-_FILL_KEYS_MAX, _FILL_BYTES_MAX = 100, 1_000_000
-"""Limits of a transaction that fills the store. etcd accepts 128 operations and 1.5 MiB."""
-_FILL_CALLERS: Final = 8
+_FILL_KEYS_MAX, _FILL_BYTES_MAX = 100, 30_000
+"""Limits of a transaction that fills the store. etcd accepts 128 operations, and keeps up to 100,000 log entries in
+memory, whatever their size.
+"""
+_FILL_CALLERS: Final = 64
 _FILL_RETRIES: Final = 10
 _NOTE_EVERY_BYTES: Final = 250_000_000
 _MESSAGE_USES: Final = 100

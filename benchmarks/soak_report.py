@@ -55,6 +55,7 @@ TITLES: Final = {
     "flood_lock_errors": "flood: errors of lock and unlock",
     "flood_livez_p99_ms": "flood: p99 of /livez, ms",
     "flood_livez_errors": "flood: errors of /livez",
+    "flood_load_cores": "flood: cores that the load itself used",
     "flood_private_mib": "flood: private memory of a node, MiB",
     "flood_growth_mib": "flood: its rise in the second half, MiB",
     "flood_elections": "flood: elections",

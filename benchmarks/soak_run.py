@@ -231,6 +231,7 @@ class Soak:
             "flood_lock_errors": quiet.errors["lock"],
             "flood_livez_errors": quiet.errors["livez"],
             "flood_lost_leases": quiet.lost_leases,
+            "flood_load_cores": sum(one["used_cpu_s"]["load"] for one in samples) / total.seconds,
             "flood_private_mib": _private_mib(samples),
             "flood_growth_mib": _private_mib(samples[-1:]) - _private_mib(samples[: laps // 2]),
             "flood_elections": (await self._leadership()).term - before.term,
