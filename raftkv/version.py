@@ -26,6 +26,8 @@ ONE_HISTORY: Final = 7
 """From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
 MEMORY_INDEX: Final = 8
 """From this cluster version on, data files and snapshots have no index, because each member builds it in memory."""
+EXPIRY_TIMES: Final = 8
+"""From this cluster version on, the TTL of a key also runs while the store is stopped."""
 CLUSTER_VERSION: Final = 8
 """The highest *cluster version* that this release supports.
 

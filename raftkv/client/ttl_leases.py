@@ -5,7 +5,8 @@
     create("seen/4711", …, ttl=3590) ┘
 
 A hundred thousand keys therefore need only a few hundred leases, and keys that expire at the same time are deleted in
-small steps. A key expires up to 1 % early, and at most half a second late.
+small steps. A key expires up to 1 % early, and at most half a second late. Unlike other leases, these also count the
+time in which the store is stopped (`raftkv.state.lease`).
 """
 
 from __future__ import annotations
@@ -147,7 +148,7 @@ class ExpiryLeases:
     async def _grant(self, ttl: int, timeout: float) -> None:
         sent_at = now()
         lease_id = new_lease_id()
-        granted_ttl = await grant(self._home, lease_id, ttl, timeout)
+        granted_ttl = await grant(self._home, lease_id, ttl, timeout, counts_stops=True)
         if granted_ttl > ttl:
             self._least_ttl = granted_ttl
         del self._leases[: bisect_left(self._leases, sent_at, key=_expiry)]

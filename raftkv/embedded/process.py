@@ -44,6 +44,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
 from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.version import __version__
 
 log = logging.getLogger("raftkv")
@@ -60,6 +61,8 @@ REPORT_S: Final = 1.0
 LOOK_AGAIN_S: Final = 0.05
 PUBLISH_AGAIN_S: Final = 1.0
 ANSWER_S: Final = 5.0
+EXPIRE_S: Final = 5.0
+"""Maximum wait for the deletion of expired keys at a start. It takes this long if this host's clock is ahead."""
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -214,6 +217,7 @@ class _Member:
                 voters, needed = len(node.raft.membership.voters), majority(len(self._settings.hosts) or 1)
                 # With a tie-breaker, one of two hosts can continue alone when the other host is lost.
                 if voters >= needed or (self._config.has_data and table.tie_breaker is not None):
+                    await _wait_for_expiry(node)
                     self._attendance.tell("ready", name=self._config.name, version=__version__)
                     return
                 why = await why_alone(self._config, self._others, node.cluster_id)
@@ -262,6 +266,15 @@ class _Member:
             await self._attendance.somebody()
             await self._attendance.nobody()
             await step_down(node, timeout_s=HAND_OVER_S)
+
+
+async def _wait_for_expiry(node: Node) -> None:
+    """Wait until the leader has deleted the keys whose TTL has ended while the store was stopped."""
+    with suppress(TimeoutError, RequestError):
+        async with asyncio.timeout(EXPIRE_S):
+            began_ms = wall_clock_ms()
+            while (await node.read(lambda machine: machine.clock, timeout_s=ANSWER_S)).is_behind(began_ms):  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_AGAIN_S)
 
 
 async def is_listed_at(urls: Sequence[str], node: Node) -> bool:

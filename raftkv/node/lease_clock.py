@@ -9,7 +9,7 @@ from __future__ import annotations
 from raftkv.pb import store_pb2
 from raftkv.raft import ProposalDropped, Raft, RoleName
 from raftkv.raft.types import Proposal
-from raftkv.state.lease.clock import ClockView, LeaderClock
+from raftkv.state.lease.clock import Advance, ClockView, LeaderClock, wall_clock_ms
 
 
 class LeaseClock:
@@ -26,18 +26,29 @@ class LeaseClock:
     def applied(self, view: ClockView) -> None:
         """Record the value that the replicated clock has after the last applied entry."""
         self._view = view
+        raft = self._raft
+        # After a stop, expired keys are deleted as fast as entries are applied.
+        if view.term == raft.term and raft.role is RoleName.LEADER and view.is_behind(wall_clock_ms()):
+            self._propose(Advance(view.clock_ms))
 
     def tick(self, ticks: int) -> None:
         """Add this number of ticks to the leader's own clock, including ticks that were missed during a stall."""
         raft, view = self._raft, self._view
         if raft.role is not RoleName.LEADER:
             return
-        advance = self._clock.passed(ticks * self._tick_ms, view, term=raft.term)
-        if advance is None or (self._advance_term == raft.term and self._advance_index > view.index):
+        if advance := self._clock.passed(ticks * self._tick_ms, view, term=raft.term):
+            self._propose(advance)
+
+    def _propose(self, advance: Advance) -> None:
+        raft, view = self._raft, self._view
+        if self._advance_term == raft.term and self._advance_index > view.index:
             return
         index = raft.last_index + 1
+        wall_ms = 0 if view.next_expiry_ms is None else wall_clock_ms()
         command = store_pb2.Command(
-            clock_advance=store_pb2.ClockAdvance(term=raft.term, now_ms=advance.now_ms, coarse=advance.coarse)
+            clock_advance=store_pb2.ClockAdvance(
+                term=raft.term, now_ms=advance.now_ms, coarse=advance.coarse, wall_ms=wall_ms
+            )
         )
         try:
             raft.propose([Proposal(store_pb2.CommandBatch(commands=(command,)).SerializeToString())])

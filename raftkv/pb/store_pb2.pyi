@@ -179,14 +179,16 @@ class TokenRecord(_message.Message):
     def __init__(self, user: _Optional[str] = ..., auth_revision: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., used_at_ms: _Optional[int] = ...) -> None: ...
 
 class ClockAdvance(_message.Message):
-    __slots__ = ("term", "now_ms", "coarse")
+    __slots__ = ("term", "now_ms", "coarse", "wall_ms")
     TERM_FIELD_NUMBER: _ClassVar[int]
     NOW_MS_FIELD_NUMBER: _ClassVar[int]
     COARSE_FIELD_NUMBER: _ClassVar[int]
+    WALL_MS_FIELD_NUMBER: _ClassVar[int]
     term: int
     now_ms: int
     coarse: bool
-    def __init__(self, term: _Optional[int] = ..., now_ms: _Optional[int] = ..., coarse: _Optional[bool] = ...) -> None: ...
+    wall_ms: int
+    def __init__(self, term: _Optional[int] = ..., now_ms: _Optional[int] = ..., coarse: _Optional[bool] = ..., wall_ms: _Optional[int] = ...) -> None: ...
 
 class AlarmChange(_message.Message):
     __slots__ = ("request", "by_itself")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import signal
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -322,3 +323,16 @@ def test_a_member_can_be_closed_after_two_threads_have_forked_at_once(home: Path
     application = applications.start(FORKING_TWICE, home)
 
     assert application.line() == "closed"
+
+
+@pytest.mark.long
+def test_the_ttl_of_a_key_runs_while_the_member_is_stopped(home: Path) -> None:
+    with raftkv.member(home, linger=0) as kv:
+        kv.put("reset/ann", "token", ttl=3)
+        expired_at = time.time() + 3.5
+        kv.put("session/ann", "token", ttl=600)
+        kv.put("owner", "ann", lease=kv.lease(600, renew=False))
+    wait_for(lambda: time.time() > expired_at, "end of the TTL")
+
+    with raftkv.member(home, linger=0) as kv:
+        assert [item.name for item in kv.range()] == ["owner", "session/ann"]

@@ -360,14 +360,14 @@ def new_lease_id() -> int:
     return secrets.randbits(_ID_BITS) or 1
 
 
-async def grant(home: EngineProvider, lease_id: int, ttl: int, timeout: float) -> int:
+async def grant(home: EngineProvider, lease_id: int, ttl: int, timeout: float, *, counts_stops: bool = False) -> int:
     """Request a lease, with as many attempts as necessary. Returns the granted TTL in seconds.
 
     Raises:
         RequestError: the request was rejected, or no server answered in time.
     """
     try:
-        return await repeated(home, lambda: lease_calls.grant(lease_id, ttl), timeout)
+        return await repeated(home, lambda: lease_calls.grant(lease_id, ttl, counts_stops=counts_stops), timeout)
     except FailedPrecondition as error:
         if error.message != LEASE_EXISTS:
             raise

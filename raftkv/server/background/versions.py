@@ -23,6 +23,7 @@ log = logging.getLogger("raftkv.server")
 
 LOOK_S: Final = 0.2
 RAISE_S: Final = 5.0
+FIRST_RAISE_S: Final = 2.0
 FIRST_VERSION: Final = 1
 """The cluster version with which every new cluster starts."""
 
@@ -59,6 +60,13 @@ class ClusterVersion:
     def is_undecided(self, version: int) -> bool:
         """Return whether the cluster is still below `version`, although every connected member supports it."""
         return self._present() < version and min(self._known().values()) >= version
+
+    async def wait_for_first_raise(self) -> None:
+        """In a new cluster that is about to raise its version, wait for this, for at most `FIRST_RAISE_S`."""
+        now = asyncio.get_running_loop().time
+        end = now() + FIRST_RAISE_S
+        while self._present() == FIRST_VERSION < self._common() and now() < end:  # noqa: ASYNC110 - there is no event
+            await asyncio.sleep(LOOK_S / 10)
 
     async def run(self) -> None:
         """Raise the cluster version until it is the highest that this program supports, or until the node stops."""

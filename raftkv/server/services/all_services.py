@@ -73,6 +73,7 @@ class AllServices:
             ),
             hold_s=hold_s,
             election_timeout_s=config.election_timeout_ms / 1000,
+            versions=parts.versions,
         )
         self.watches = WatchService(
             node,

@@ -20,6 +20,7 @@ from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together, in_tasks
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
@@ -28,7 +29,9 @@ from raftkv.server.calls.open_streams import OpenStreams
 from raftkv.server.calls.responses import answered, read_all, submit_all, submit_command
 from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import Caller
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.lease.validate import granted_ttl_s
+from raftkv.version import EXPIRY_TIMES
 
 TOO_MANY_STREAMS = "etcdserver: too many lease keep-alive streams: this connection has {count}, the limit"
 STREAMS_PER_CONNECTION_MAX = 1_000
@@ -89,9 +92,20 @@ class LeaseService:
     Args:
         min_ttl_s: minimum TTL.
         hold_s: how long a renewal waits for a leader.
+        versions: the cluster version; None: no lease gets an expiry time.
     """
 
-    def __init__(self, node: Node, limits: Limits, *, min_ttl_s: int, hold_s: float, election_timeout_s: float) -> None:
+    def __init__(
+        self,
+        node: Node,
+        limits: Limits,
+        *,
+        min_ttl_s: int,
+        hold_s: float,
+        election_timeout_s: float,
+        versions: ClusterVersion | None = None,
+    ) -> None:
+        self._versions = versions
         self._node = node
         self._limits = limits
         self._min_ttl_s = min_ttl_s
@@ -115,7 +129,9 @@ class LeaseService:
     def grouped(self) -> dict[str, GroupHandler[Any]]:
         return {
             paths.LEASE_GRANT: GroupHandler(
-                prepare=lambda request: None if self._limits.alarms() else self._grant_command(request),
+                prepare=lambda request: (
+                    None if request.countsStops or self._limits.alarms() else self._grant_command(request)
+                ),
                 carry_out=partial(submit_all, self._node),
             ),
             paths.LEASE_KEEP_ALIVE: GroupHandler(
@@ -126,6 +142,8 @@ class LeaseService:
 
     async def grant(self, request: rpc_pb2.LeaseGrantRequest, context: Context) -> Any:
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        if request.countsStops and self._versions is not None:
+            await self._versions.wait_for_first_raise()
         command = self._grant_command(request)
         (answer,) = await self._node.submit(command, 1, caller=context.caller, timeout_s=context.hold_s)
         return answered(self._node, answer)
@@ -136,6 +154,8 @@ class LeaseService:
         lease_id = request.ID or 1 + secrets.randbelow(ID_MAX)
         self._limits.check_room(self._node)
         granted = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
+        if request.countsStops and self._versions is not None and self._versions.present >= EXPIRY_TIMES:
+            granted.grantedAtMs = wall_clock_ms()
         return store_pb2.BatchRequest(commands=(store_pb2.Command(lease_grant=granted),)).SerializeToString()
 
     async def revoke(self, request: rpc_pb2.LeaseRevokeRequest, context: Context) -> Any:

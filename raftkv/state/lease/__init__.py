@@ -21,6 +21,11 @@ deadline, then ID), and all keys of a lease are deleted in one revision.
   second later than the TTL requires. If no log entry can be committed, the replicated clock stops, too.
 - While there are no leases, the leader advances the clock only for sessions and tokens.
 
+The TTL of a key must also run while the store is stopped. A lease that is granted with `countsStops` therefore gets an
+*expiry time* by the wall clock, in addition to its deadline. While there are such leases, each advance also contains
+the leader's wall-clock time. The lease ends at its deadline or its expiry time, whichever comes first, so a wall clock
+that is behind delays nothing, and one that is ahead ends only such leases early. A renewal removes the expiry time.
+
     validate   limits of TTLs                     clock     when the leader advances the replicated clock
     commands   grant, renew, revoke, advance      reading   time to live, list of leases
 

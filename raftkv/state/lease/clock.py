@@ -13,6 +13,7 @@ entry can be committed, the replicated clock stops, too, because no lease can be
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 
 ADVANCE_EVERY_MS = 250
@@ -27,6 +28,13 @@ LEAD_MAX_MS = 500
 """How far a leader's own clock can be ahead of the replicated clock. It is added to each deadline, so that no lease
 ends early. It affects the result of log entries, so it must be equal on all nodes and must never change.
 """
+WALL_BEHIND_MS = 1000
+"""A stored wall-clock time that is older than this shows that the store was stopped, or had no leader."""
+
+
+def wall_clock_ms() -> int:
+    """Return this host's time in milliseconds since 1970."""
+    return time.time_ns() // 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +51,16 @@ class ClockView:
     """Whether there are sessions or tokens, which expire by the replicated clock."""
     coarse_every_ms: int = COARSE_EVERY_MS
     """Maximum interval between two advances of the replicated clock while there are no leases."""
+    next_expiry_ms: int | None = None
+    """Wall-clock time at which the next lease of keys with a TTL ends; None if there is no such lease."""
+    wall_ms: int = 0
+    """The last wall-clock time in the log, while there is such a lease."""
+
+    def is_behind(self, wall_ms: int) -> bool:
+        """Return whether keys with a TTL need an advance at once, if the wall clock now shows `wall_ms`."""
+        if self.next_expiry_ms is None:
+            return False
+        return self.next_expiry_ms <= wall_ms or self.wall_ms + WALL_BEHIND_MS < wall_ms
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from itertools import repeat
 from raftkv.errors import LEASE_EXISTS, LEASE_NOT_FOUND, FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.state.lease.clock import LEAD_MAX_MS
+from raftkv.state.mvcc.expiries import Expiries, WallClock
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
 
@@ -21,14 +22,26 @@ KEYS_DELETED_MAX = 5_000
 """An advance ends no further leases once it has deleted this many keys, which takes about 50 ms."""
 
 
-def grant(store: Store, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
+def grant(store: Store, request: rpc_pb2.LeaseGrantRequest, *, entry_term: int = 0) -> rpc_pb2.LeaseGrantResponse:
     """Grant a lease. Raises FailedPrecondition if its ID is in use."""
     leases = store.leases
     if leases.exists(request.ID):
         raise FailedPrecondition(LEASE_EXISTS)
     leases.put(Lease(request.ID, request.TTL, _deadline_ms(leases.clock_ms, request.TTL)))
+    if request.grantedAtMs > 0:
+        _add_expiry(leases.expiries, request, entry_term)
     store.dirty = True
     return rpc_pb2.LeaseGrantResponse(header=_header(store), ID=request.ID, TTL=request.TTL)
+
+
+def _add_expiry(expiries: Expiries, request: rpc_pb2.LeaseGrantRequest, term: int) -> None:
+    """Give a lease an expiry time. The clock of the member that has received the request might be behind, so the last
+    time in the log counts if it is later. If there is none, the leader's next advance makes up for the difference.
+    """
+    is_first = expiries.first is None
+    expiries.add(request.ID, _deadline_ms(max(request.grantedAtMs, expiries.clock.now_ms), request.TTL))
+    if is_first:
+        expiries.set_clock(WallClock(request.grantedAtMs, grant_term=term))
 
 
 def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.LeaseKeepAliveResponse:
@@ -38,6 +51,7 @@ def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.Lease
     if lease is None:
         return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=request.ID, TTL=0)
     leases.put(Lease(lease.id, lease.ttl_s, _deadline_ms(leases.clock_ms, lease.ttl_s)))
+    leases.expiries.discard(lease.id)  # It has an owner, who relies on the whole TTL.
     store.dirty = True
     return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=lease.id, TTL=lease.ttl_s)
 
@@ -70,7 +84,17 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -
     if is_meant and command.now_ms >= leases.clock_ms:
         leases.clock_ms = command.now_ms
         store.dirty = True
+        if command.wall_ms and leases.expiries.first is not None:
+            _set_wall_clock(leases.expiries, command.wall_ms, entry_term)
         _end_due(store)
+
+
+def _set_wall_clock(expiries: Expiries, wall_ms: int, term: int) -> None:
+    last = expiries.clock
+    if last.grant_term == term and wall_ms > last.now_ms:
+        # The store has not stopped since the first grant, so the difference is one between the clocks of two members.
+        expiries.postpone_all(wall_ms - last.now_ms)
+    expiries.set_clock(WallClock(wall_ms))
 
 
 def _end_due(store: Store) -> None:
@@ -99,8 +123,8 @@ def _end(store: Store, lease: Lease) -> int:
 
 
 def _deadline_ms(clock_ms: int, ttl_s: int) -> int:
-    """Return when a lease expires by the replicated clock. The margin covers the time by which the leader's own clock
-    can be ahead.
+    """Return when a lease expires by a clock in the log. The margin covers the time by which the leader's own clock can
+    be ahead.
     """
     return clock_ms + ttl_s * 1000 + LEAD_MAX_MS
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from raftkv.pb import rpc_pb2
 from raftkv.state.auth import NOBODY, Caller
 from raftkv.state.lease.clock import LEAD_MAX_MS
-from raftkv.state.mvcc.leases import Lease
+from raftkv.state.mvcc.leases import Lease, Leases
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import Store
 
@@ -39,7 +39,7 @@ class LeaseReads:
             return rpc_pb2.LeaseTimeToLiveResponse(
                 header=header,
                 ID=lease.id,
-                TTL=_remaining_s(lease, leases.clock_ms),
+                TTL=_remaining_s(lease, leases),
                 grantedTTL=lease.ttl_s,
                 keys=leases.keys(lease.id) if request.keys else (),
             )
@@ -55,6 +55,9 @@ class LeaseReads:
             return response
 
 
-def _remaining_s(lease: Lease, clock_ms: int) -> int:
+def _remaining_s(lease: Lease, leases: Leases) -> int:
     """Return the seconds for which the lease certainly exists. Its deadline might be a little later."""
-    return min(max(0, lease.deadline_ms - LEAD_MAX_MS - clock_ms) // 1000, lease.ttl_s)
+    left_ms = lease.deadline_ms - leases.clock_ms
+    if (expiry_ms := leases.expiries.get(lease.id)) is not None:
+        left_ms = min(left_ms, expiry_ms - leases.expiries.clock.now_ms)
+    return min(max(0, left_ms - LEAD_MAX_MS) // 1000, lease.ttl_s)

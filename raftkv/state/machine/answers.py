@@ -89,7 +89,7 @@ def apply_command(
             case "lease_renew":
                 return lease_commands.renew(store, command.lease_renew)
             case "lease_grant":
-                return lease_commands.grant(store, command.lease_grant)
+                return lease_commands.grant(store, command.lease_grant, entry_term=entry_term)
             case "lease_revoke":
                 return lease_commands.revoke(store, command.lease_revoke)
             case "clock_advance":

@@ -13,6 +13,7 @@
     "sessions"        number of sessions that were ever opened
     "session/" + id   SessionRecord
     "auth", "auth/"…  users, roles and tokens (`users`)
+    "expiry/"…        not written here, but by `raftkv.state.mvcc.expiries`
 
 These records are written with each commit, in the same transaction as the data. The applied index in the database
 therefore always matches the data in the database.
@@ -94,7 +95,8 @@ class Records:
         """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
         is_counted = len(self.sessions) + len(self.tokens) > 0
         at = (self.applied.index, self.applied.term, leases.clock_ms, leases.next_deadline_ms)
-        return ClockView(*at, is_counted, self.tokens.clock_every_ms)
+        expiry_ms, _ = leases.expiries.first or (None, 0)
+        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, leases.expiries.clock.now_ms)
 
 
 def first(create: Bootstrap) -> Records:

@@ -20,6 +20,7 @@ import lmdb
 
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.environment import Environment
+from raftkv.state.mvcc.expiries import Expiries
 from raftkv.state.mvcc.long_keys import LongKeys, digest_of
 from raftkv.state.mvcc.schema import (
     DEADLINE,
@@ -57,11 +58,13 @@ class Leases:
 
     def __init__(self, deletions: DeferredDeletions) -> None:
         self._deletions = deletions
+        self.expiries = Expiries()
         self.load(0, 0)
 
     def load(self, clock_ms: int, set_hash: int) -> None:
         """Restore the replicated clock, and the hash of all leases, to their values at the last commit."""
         self.clock_ms = clock_ms
+        self.expiries.forget()
         self._set_hash = set_hash
         self._is_next_known = False
         self._next_deadline_ms: int | None = None
@@ -74,6 +77,7 @@ class Leases:
         self._deadlines = txn.cursor(environment.lease_deadlines)
         self._keys = txn.cursor(environment.lease_keys)
         self._long_keys = long_keys
+        self.expiries.begin(txn, environment)
         if environment.long_keys is not None:
             self._digests = txn.cursor(environment.long_keys.lease_keys)
 
@@ -109,11 +113,16 @@ class Leases:
         return self._next_deadline_ms
 
     def next_due(self) -> Lease | None:
-        """Return the expired lease with the earliest deadline, or None. The smallest ID breaks a tie."""
+        """Return the expired lease with the earliest deadline, or else with the earliest expiry time, or None. The
+        smallest ID breaks a tie.
+        """
         if not self._deadlines.first():
             return None
         deadline_ms, lease_id = DEADLINE.unpack(self._deadlines.key())
-        return self.get(lease_id) if deadline_ms <= self.clock_ms else None
+        if deadline_ms <= self.clock_ms:
+            return self.get(lease_id)
+        first = self.expiries.first
+        return self.get(first[1]) if first is not None and first[0] <= self.expiries.clock.now_ms else None
 
     def by_deadline(self) -> Iterator[int]:
         """Yield the IDs of all leases by deadline. Meanwhile, no lease may be added, renewed or removed."""
@@ -140,6 +149,7 @@ class Leases:
         """Delete a lease, which must not have any keys."""
         assert self._deletions or not self.keys(lease.id), f"keys are still attached to lease {lease.id:x}"
         self._remove_records(lease)
+        self.expiries.discard(lease.id)
         self._is_next_known = False
         self.known.discard(lease.id)
 

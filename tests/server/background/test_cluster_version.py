@@ -12,7 +12,7 @@ from raftkv.pb import store_pb2
 from raftkv.raft import RoleName
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.state.auth import Caller
-from raftkv.version import CLUSTER_VERSION
+from raftkv.version import CLUSTER_VERSION, ONE_HISTORY
 from tests.support import eventually, moved_clock
 
 DAY_S = 86_400.0
@@ -42,12 +42,12 @@ def versions_of(leader: Any) -> ClusterVersion:
 async def test_an_upgraded_cluster_keeps_its_version_until_the_time_to_go_back_is_over(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    leader, pass_time = Leader(CLUSTER_VERSION - 1), moved_clock(monkeypatch)
+    leader, pass_time = Leader(ONE_HISTORY - 1), moved_clock(monkeypatch)
     running = asyncio.create_task(versions_of(leader).run())
     await asyncio.sleep(0)
     pass_time(DAY_S - 60)
     await asyncio.sleep(0.01)
-    assert leader.version == CLUSTER_VERSION - 1
+    assert leader.version == ONE_HISTORY - 1
 
     pass_time(60)
 

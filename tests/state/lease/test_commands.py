@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import lmdb
@@ -20,13 +20,6 @@ from tests.state.machine.support import apply, crash_and_reopen, delete, everyth
 
 END_MS = 10_000 + LEAD_MAX_MS
 """The deadline of a lease of ten seconds that was granted at 0."""
-
-
-@pytest.fixture
-def machine(tmp_path: Path) -> Iterator[StateMachine]:
-    machine = open_machine(tmp_path / "state", map_bytes=1 << 27)
-    yield machine
-    machine.close()
 
 
 # Grant, renew, revoke
