@@ -4,6 +4,7 @@
 `member.sock`    has one connection for each worker.
 `kv.sock`        is the member's socket for clients.
 `member.log`     is the member's log; `member.log.1` and `member.log.2` are older logs.
+`member.version` has the highest cluster version that the member supports, and was modified at its last upgrade.
 `node/`          is the data directory.
 `sockets`        is a link to a shorter path of this directory, if the paths of the sockets would be too long.
 """
@@ -14,12 +15,14 @@ import os
 import secrets
 import stat
 import tempfile
+import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
 
 from raftkv.errors import ConfigError
+from raftkv.version import CLUSTER_VERSION
 
 SOCKET_PATH_BYTES_MAX = 107
 _OURS = frozenset({"start.lock", "member.sock", "kv.sock", "peer.sock", "member.log", "node", "sockets"})
@@ -110,6 +113,16 @@ class Home:
     @property
     def data(self) -> Path:
         return self.directory / "node"
+
+    def upgraded_s(self) -> float:
+        """Return the seconds since a member with this program's cluster version first ran in the directory."""
+        path, version = self.directory / "member.version", b"%d\n" % CLUSTER_VERSION
+        try:
+            if not path.exists() or path.read_bytes() != version:
+                path.write_bytes(version)
+            return max(0.0, time.time() - path.stat().st_mtime)
+        except OSError:  # On a full disk, the node reports the problem, and the upgrade counts as new.
+            return 0.0
 
     def socket(self, name: str) -> Path:
         """Return the path of a socket, which does not need to exist."""

@@ -55,7 +55,9 @@ HAND_OVER_S: Final = 2.0
 RELEASE_S: Final = 5.0
 """Time for workers to release their locks after SIGTERM, which service managers send to all processes at once."""
 CLUSTER_VERSION_WAIT_S: Final = 86_400.0
-"""For this long after an upgrade, the cluster uses no new features, so that a rollback is still possible."""
+"""For this long after an upgrade, the cluster uses no new features, so that a rollback is still possible. On a
+single host, the time also runs while the member is stopped, because a script might never run for a day.
+"""
 REPORT_S: Final = 1.0
 """A member that fails to start waits this long, so that its worker can connect and read the reason."""
 LOOK_AGAIN_S: Final = 0.05
@@ -349,7 +351,7 @@ def _configured(home: Home, settings: Settings, flags: MemberFlags) -> tuple[Ser
     keeps_all_history = "auto_compaction_retention" in flags.values and not config.has_retention
     config = replace(
         config,
-        cluster_version_wait_s=CLUSTER_VERSION_WAIT_S,
+        cluster_version_wait_s=max(0.0, CLUSTER_VERSION_WAIT_S - (0.0 if urls else home.upgraded_s())),
         limit_history=flags.values.get("limit_history", not keeps_all_history),
     )
     # If the application has set other client URLs, add the member's own socket.

@@ -67,3 +67,15 @@ def test_a_copy_of_a_directory_does_not_use_the_sockets_of_the_original(deep: Ho
     copy.shorten_paths()
 
     assert copy.socket("kv").parent.samefile(copy.directory)
+
+
+def test_the_time_since_an_upgrade_survives_restarts_until_the_next_upgrade(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Home.create(tmp_path).upgraded_s()
+    os.utime(tmp_path / "member.version", (0, 0))
+    assert Home.create(tmp_path).upgraded_s() > 1e9
+
+    monkeypatch.setattr("raftkv.embedded.directory.CLUSTER_VERSION", 1000)
+
+    assert Home.create(tmp_path).upgraded_s() < 1e9
