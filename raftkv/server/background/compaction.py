@@ -3,7 +3,8 @@
     `periodic`    keeps the history of a period, and compacts every hour, or once per period if the period is shorter.
     `revision`    keeps the history of a number of revisions, and compacts every five minutes.
 
-With `--limit-history`, a second plan compacts whenever the database has grown towards its quota. etcd has no such plan.
+With `--limit-history`, a second plan compacts whenever the database has grown towards its quota, or towards
+the end of a disk that is smaller. etcd has no such plan.
 
 Only the leader compacts. In the mode `periodic`, every node records the store's revision ten times between two
 compactions. A new leader reads from the store which revision was compacted last, and continues from there. A node loses
@@ -119,7 +120,7 @@ class ByRevision:
 
 class BySize:
     """Plans compactions that keep the history from filling the quota. `in_use` returns the size of the database at its
-    last commit, in bytes.
+    last commit, and `room` the size to which its disk lets it grow, in bytes.
 
     The size does not show how much of the database is history. The plan therefore measures the growth since the last
     compaction, and removes the older half of the revisions when the growth has used a share of the free space. The
@@ -128,11 +129,9 @@ class BySize:
 
     look_s = BY_SIZE_S
 
-    def __init__(self, quota_bytes: int, in_use: Callable[[], int]) -> None:
-        self._full_bytes = CLEAR_AT * quota_bytes
-        """The size below which the alarm NOSPACE is cleared. At or above it, all history is compacted even if the
-        database has stopped growing. Otherwise, deleted keys would keep their space, and the alarm would never end.
-        """
+    def __init__(self, quota_bytes: int, in_use: Callable[[], int], room: Callable[[], float] = lambda: inf) -> None:
+        self._quota_bytes = quota_bytes
+        self._room = room
         self._in_use = in_use
         self._last_bytes = in_use()
         self._least_bytes = 0
@@ -147,9 +146,12 @@ class BySize:
         self._compacted = compacted
         if revision <= compacted:
             return 0
-        if size + COMMITS_AHEAD * commit_bytes >= self._full_bytes:
+        # The alarm NOSPACE is cleared only below this size. At or above it, all history is compacted even if the
+        # database has stopped growing. Otherwise, deleted keys would keep their space, and the alarm would never end.
+        full_bytes = CLEAR_AT * min(self._quota_bytes, self._room())
+        if size + COMMITS_AHEAD * commit_bytes >= full_bytes:
             return revision
-        if size - self._least_bytes >= GROWTH_SHARE * (self._full_bytes - self._least_bytes):
+        if size - self._least_bytes >= GROWTH_SHARE * (full_bytes - self._least_bytes):
             return (max(compacted, 0) + revision + 1) // 2
         return 0
 
@@ -157,9 +159,11 @@ class BySize:
         pass
 
 
-def compaction_plans(config: ServerConfig, *, in_use: Callable[[], int]) -> list[Plan]:
-    """Return the compaction plans that the node's flags ask for. `in_use` returns the size of the database in bytes."""
-    plans: list[Plan] = [BySize(config.quota_backend_bytes, in_use)] if config.limit_history else []
+def compaction_plans(
+    config: ServerConfig, *, in_use: Callable[[], int], room: Callable[[], float] = lambda: inf
+) -> list[Plan]:
+    """Return the compaction plans that the node's flags ask for. See `BySize` for the arguments."""
+    plans: list[Plan] = [BySize(config.quota_backend_bytes, in_use, room)] if config.limit_history else []
     if config.auto_compaction_revisions:
         plans.append(ByRevision(config.auto_compaction_revisions))
     elif config.auto_compaction_s or config.limit_history:

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
+from math import inf
 from typing import Any, cast
 
 from raftkv.disk import PinnedDirectory
@@ -67,11 +68,19 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "users", services.gate.keep_users_fresh()
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
-    for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use):
+    for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use, room=partial(_room_bytes, parts)):
         compaction = AutoCompaction(
             node, plan, revisions=lambda: (machine.revision, machine.compact_revision), clock=time.monotonic
         )
         yield "compaction", compaction.run()
+
+
+def _room_bytes(parts: Parts) -> float:
+    """Return the size to which the database can grow before the disk counts as almost full."""
+    free_bytes = parts.space.free_bytes
+    if not free_bytes:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
+        return inf
+    return parts.machine.bytes_on_disk + max(0, free_bytes - parts.config.watchdog_disk_free_bytes)
 
 
 def _all_connected(parts: Parts) -> bool:

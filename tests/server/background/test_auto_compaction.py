@@ -112,6 +112,11 @@ def test_compaction_by_size_frees_deleted_keys_of_a_full_database_that_does_not_
     assert targets == [7, 0, 8]
 
 
+@pytest.mark.parametrize(("room", "target"), [(10 * QUOTA, 0), (2000, 200), (500, 300)])
+def test_compaction_by_size_also_keeps_the_database_within_a_small_disk(room: int, target: int) -> None:
+    assert BySize(QUOTA, lambda: 500, lambda: room).due(0, 300, 100, leads=True) == target
+
+
 def test_compaction_by_size_counts_the_history_from_before_a_restart() -> None:
     assert BySize(QUOTA, lambda: 5000).due(0, 300, 100, leads=True) == 200
 
