@@ -18,6 +18,6 @@ lock `start.lock` may start the member. The member inherits `start.lock` from th
 | `workers.py` | member | counts the workers, tells them whether the member is ready, and ends it after the last one |
 | `create_or_join.py` | member | decides whether to create a cluster or to join one |
 
-Limits: nodes run on Linux only, so applications on other systems must connect to a separate cluster. uWSGI and frozen
-applications are not supported, because `sys.executable` is not Python there.
+Limits: nodes run on Linux, and for development on macOS. On other systems, connect to a separate cluster. uWSGI and
+frozen applications are not supported, because `sys.executable` is not Python there.
 """

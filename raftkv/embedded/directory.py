@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.errors import ConfigError
+from raftkv.net.addresses import UNIX_PATH_BYTES_MAX
 from raftkv.version import CLUSTER_VERSION
 
-SOCKET_PATH_BYTES_MAX = 107
 _OURS = frozenset({"start.lock", "member.sock", "kv.sock", "peer.sock", "member.log", "node", "sockets"})
 _ALIAS_PREFIX = "raftkv-link-"
 _IGNORED = frozenset({"lost+found"})
@@ -170,7 +170,7 @@ class Home:
 
 def _fits(directory: Path) -> bool:
     """Return whether the paths of sockets in a directory are short enough."""
-    return len(os.fsencode(directory / "member.sock")) <= SOCKET_PATH_BYTES_MAX
+    return len(os.fsencode(directory / "member.sock")) <= UNIX_PATH_BYTES_MAX
 
 
 def _check_only_ours(path: Path) -> None:

@@ -93,8 +93,8 @@ def member(
         password: password of the user.
 
     Raises:
-        ConfigError: an argument is invalid, a package of the extra `server` is missing, the system is not Linux, or
-            `sys.executable` is not Python.
+        ConfigError: an argument is invalid, a package of the extra `server` is missing, the system is neither Linux
+            nor macOS, or `sys.executable` is not Python.
         MemberStartError: the member did not start, or is not ready in time.
     """
     if os.environ.get(ENVIRONMENT):
@@ -153,8 +153,10 @@ def _supervisor(
 ) -> Supervisor:
     """Check the arguments of `raftkv.member`, and prepare the directory of the member."""
     check_threads()
-    if sys.platform != "linux":
-        raise ConfigError(f"a member runs on Linux only; elsewhere, set {ENVIRONMENT} to the endpoints of a cluster")
+    if sys.platform not in ("linux", "darwin"):
+        raise ConfigError(
+            f"a member runs only on Linux and macOS; elsewhere, set {ENVIRONMENT} to the endpoints of a cluster"
+        )
     if getattr(sys, "frozen", False) or not sys.executable or Path(sys.executable).name.startswith("uwsgi"):
         raise ConfigError(
             f"a member needs a Python interpreter, but sys.executable is {sys.executable!r}; under uWSGI and in frozen "

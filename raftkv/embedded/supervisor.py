@@ -129,7 +129,7 @@ class Supervisor:
         if connection is None:
             return
         with connection, suppress(OSError):
-            member = _process_of(connection)
+            member = _process_of(connection, self._told.get("pid", 0))
             connection.settimeout(END_S)
             connection.shutdown(socket.SHUT_WR)
             while line := connection.recv(4096):
@@ -393,10 +393,14 @@ def _environment() -> dict[str, str]:
     return kept
 
 
-def _process_of(connection: socket.socket) -> ProcessRef:
-    """Return the process of the member, which listens at the other end of the connection."""
+def _process_of(connection: socket.socket, told_pid: int) -> ProcessRef:
+    """Return the process of the member, which listens at the other end of the connection. The ID that it has
+    sent is used only on macOS, because on Linux it might belong to another container.
+    """
     from raftkv.lab.cluster.process import ProcessRef
 
+    if not hasattr(socket, "SO_PEERCRED"):
+        return ProcessRef.of(told_pid)
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     return ProcessRef.of(struct.unpack("3i", credentials)[0])
 

@@ -9,13 +9,15 @@ worker was killed. The member sends lines of JSON:
     {"state": "failed", "text": "--listen-peer-urls: cannot listen on …"}
     {"state": "stays"}       to a worker that leaves: the member runs on
 
-The lines "starting" and "ready" also have the field "settings", with the settings that the member was started with.
+The lines "starting" and "ready" also have the field "settings", with the settings that the member was started with,
+and "pid", with its process ID.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import os
 from pathlib import Path
 from typing import Final, cast
 
@@ -65,8 +67,8 @@ class Attendance:
 
     def tell(self, state: str, **details: str) -> None:
         """Send the member's state to all workers, and to each worker that connects later."""
-        settings = {"settings": self._settings.as_json()} if state in ("starting", "ready") else {}
-        line = json.dumps({"state": state, **details, **settings}).encode() + b"\n"
+        own = {"settings": self._settings.as_json(), "pid": os.getpid()} if state in ("starting", "ready") else {}
+        line = json.dumps({"state": state, **details, **own}).encode() + b"\n"
         if line != self._line:
             self._line = line
             for worker in self._workers:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Collection
 from contextlib import suppress
 from ipaddress import ip_address
@@ -13,8 +14,8 @@ from raftkv.errors import ConfigError
 DEFAULT_CLIENT_URL = "http://127.0.0.1:2379"
 DEFAULT_PEER_URL = "http://127.0.0.1:2380"
 UNIX = "unix://"
-UNIX_PATH_BYTES_MAX = 107
-"""Maximum length of a Unix socket's path on Linux, in bytes, without the final zero byte (`sun_path` in unix(7))."""
+UNIX_PATH_BYTES_MAX = 103 if sys.platform == "darwin" else 107
+"""Maximum length of a Unix socket's path, in bytes, without the final zero byte (`sun_path` in unix(7))."""
 NAME_BYTES_MAX = 255
 NAMES = f"allowed is printable text of up to {NAME_BYTES_MAX} bytes, without ',' and '=', and without spaces around it"
 """Description of valid member names for error messages. A valid name can be written in --initial-cluster."""

@@ -61,14 +61,22 @@ class FileSystem(Protocol):
     def sync_dir(self, path: Path) -> None: ...
 
 
+_flushed_after_writes: set[int] = set()
+"""On macOS, the open files with `is_synced`, because O_DSYNC does not flush the cache of the drive there."""
+
+
 class OsFileSystem:
     """The operating system's files. Source: open(2), fdatasync(2), posix_fallocate(3), flock(2)."""
 
     def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
         options = (os.O_CREAT if create else 0) | (os.O_DSYNC if is_synced else 0)
-        return os.open(path, (os.O_RDONLY if is_read_only else os.O_RDWR) | os.O_CLOEXEC | options, 0o600)
+        handle = os.open(path, (os.O_RDONLY if is_read_only else os.O_RDWR) | os.O_CLOEXEC | options, 0o600)
+        if is_synced and hasattr(fcntl, "F_FULLFSYNC"):
+            _flushed_after_writes.add(handle)
+        return handle
 
     def close(self, handle: int) -> None:
+        _flushed_after_writes.discard(handle)
         os.close(handle)
 
     def size(self, handle: int) -> int:
@@ -88,6 +96,8 @@ class OsFileSystem:
         # more data or raises the error.
         while written < len(data):
             written += os.pwrite(handle, memoryview(data)[written:], offset + written)
+        if handle in _flushed_after_writes:
+            self.sync(handle)
 
     def allocate(self, handle: int, size: int) -> None:
         os.ftruncate(handle, size)
@@ -103,7 +113,7 @@ class OsFileSystem:
         if hasattr(fcntl, "F_FULLFSYNC"):
             fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
         else:
-            os.fdatasync(handle)
+            getattr(os, "fdatasync", os.fsync)(handle)
 
     def lock(self, handle: int, *, is_shared: bool = False) -> bool:
         try:

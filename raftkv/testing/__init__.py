@@ -6,7 +6,7 @@ disconnect them.
         c.kill(c.leader)
         assert kv.get("k").text == "v"
 
-`raftkv.testing.fixtures` has fixtures for pytest. Nodes need the `server` extra, and Linux.
+`raftkv.testing.fixtures` has fixtures for pytest. Nodes need the `server` extra, and Linux or macOS.
 """
 
 from __future__ import annotations

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.embedded.directory import SOCKET_PATH_BYTES_MAX, Home
+from raftkv.embedded.directory import Home
 from raftkv.errors import ConfigError
+from raftkv.net.addresses import UNIX_PATH_BYTES_MAX
 
 
 @pytest.fixture
@@ -47,7 +48,7 @@ def test_short_paths_do_not_depend_on_the_login_session(
     deep.shorten_paths()
 
     assert not deep.socket("member").is_relative_to(tmp_path)
-    assert len(str(deep.socket("member"))) <= SOCKET_PATH_BYTES_MAX
+    assert len(str(deep.socket("member"))) <= UNIX_PATH_BYTES_MAX
     assert deep.socket("member").parent.samefile(deep.directory)
 
 

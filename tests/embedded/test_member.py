@@ -266,9 +266,9 @@ def test_without_the_packages_of_a_node_the_error_says_what_to_install(
 def test_on_other_systems_the_error_names_the_variable_for_a_cluster(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(sys, "platform", "win32")
 
-    with pytest.raises(raftkv.ConfigError, match="runs on Linux only; elsewhere, set RAFTKV_ENDPOINTS"):
+    with pytest.raises(raftkv.ConfigError, match="runs only on Linux and macOS; elsewhere, set RAFTKV_ENDPOINTS"):
         raftkv.member(home)
 
 

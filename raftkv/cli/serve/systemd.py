@@ -59,7 +59,7 @@ class Systemd:
     def tell(self, *lines: str) -> bool:
         """Send a notification without waiting. Returns False if systemd is too busy to accept the notification."""
         if self._address:
-            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as out:
+            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as out:
                 out.setblocking(False)
                 out.sendto("\n".join(lines).encode(), self._address)
                 return True

@@ -6,7 +6,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
@@ -127,16 +127,31 @@ def end_all(processes: Iterable[ProcessRef], *, grace_s: float) -> list[ProcessR
 
 
 def processes_with(variable: str, value: str) -> list[ProcessRef]:
-    """Return this user's processes with ``variable=value`` in their environment. Finds nothing if /proc is missing."""
+    """Return this user's processes with ``variable=value`` in their environment."""
     wanted = f"{variable}={value}".encode()
-    found = []
+    found = [ProcessRef.of(pid) for pid, words in _environments() if wanted in words]
+    return [process for process in found if process.alive and process.pid != os.getpid()]
+
+
+def _environments() -> Iterator[tuple[int, list[bytes]]]:
+    """Yield the ID and the environment of each process. Without /proc, the words of its command are included."""
+    if not _PROC.joinpath("self").exists():
+        for line in _ps("axeww", "-o", "pid=", "-o", "command=").splitlines():
+            pid, *words = line.split() or [b""]
+            if pid.isdigit():
+                yield int(pid), words
+        return
     for entry in _PROC.glob("[0-9]*"):
         try:
-            if wanted in (entry / "environ").read_bytes().split(b"\0"):
-                found.append(ProcessRef.of(int(entry.name)))
+            yield int(entry.name), (entry / "environ").read_bytes().split(b"\0")
         except OSError:
             continue  # The process has ended, or belongs to another user.
-    return [process for process in found if process.alive and process.pid != os.getpid()]
+
+
+def _ps(*arguments: str) -> bytes:
+    # The start time identifies a process, so its text must not depend on the caller's language and time zone.
+    environment = {**os.environ, "LC_ALL": "C", "TZ": "UTC"}
+    return subprocess.run(["ps", *arguments], capture_output=True, check=False, env=environment).stdout  # noqa: S603, S607
 
 
 def _look(pid: int) -> tuple[ProcessState, str]:
@@ -165,8 +180,7 @@ def _has_other_threads(pid: int) -> bool:
 
 
 def _look_with_ps(pid: int) -> tuple[ProcessState, str]:
-    answer = subprocess.run(["ps", "-o", "stat=,lstart=", "-p", str(pid)], capture_output=True, text=True, check=False)  # noqa: S603, S607
-    letters, _, started = answer.stdout.strip().partition(" ")
+    letters, _, started = _ps("-o", "stat=", "-o", "lstart=", "-p", str(pid)).decode().strip().partition(" ")
     return (_state(letters[0]), started.strip()) if letters else (ProcessState.DEAD, "")
 
 

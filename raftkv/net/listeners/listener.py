@@ -32,6 +32,8 @@ log = logging.getLogger("raftkv.server")
 
 SILENCE_S: Final = 10.0
 """A new connection is closed if the client sends nothing, or only a part of the HTTP/2 preface, for this time."""
+MACOS_FILES_MAX: Final = 10_240
+"""OPEN_MAX of macOS, which reports no hard limit of open files, but can refuse a soft limit above this one."""
 FILES_RESERVED: Final = 256
 """Number of open files that are reserved for the node's log, its state and its peers, and not available for clients."""
 CUT_OFF_S: Final = 1.0
@@ -244,6 +246,9 @@ class _UnidentifiedConnection(asyncio.Protocol):
 def _connections_max() -> int:
     """Raise the limit of open files as far as possible, and return the resulting maximum number of connections."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    return max(FILES_RESERVED, hard - FILES_RESERVED) if hard != resource.RLIM_INFINITY else 2**31
+    if soft == resource.RLIM_INFINITY:
+        return 2**31
+    wanted = max(soft, MACOS_FILES_MAX) if hard == resource.RLIM_INFINITY else hard
+    if soft != wanted:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    return max(FILES_RESERVED, wanted - FILES_RESERVED)

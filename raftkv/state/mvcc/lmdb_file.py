@@ -93,7 +93,8 @@ class PageFile:
             self.used_bytes = (self.meta.last_page + 1) * self._page_bytes
             if self.size < self.used_bytes:
                 raise self.damaged(f"it is truncated: {self.size} bytes, its header says {self.used_bytes}")
-            os.posix_fadvise(self._descriptor, 0, self.used_bytes, os.POSIX_FADV_WILLNEED)
+            if hasattr(os, "posix_fadvise"):  # macOS lacks it.
+                os.posix_fadvise(self._descriptor, 0, self.used_bytes, os.POSIX_FADV_WILLNEED)
             self._met = bytearray(self.meta.last_page + 1)
             self._met[:_META_PAGES] = b"\1" * _META_PAGES
         except BaseException:
