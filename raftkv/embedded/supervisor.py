@@ -17,6 +17,7 @@ import logging
 import math
 import os
 import select
+import signal
 import site
 import socket
 import struct
@@ -59,6 +60,8 @@ This lets the new version start first.
 END_S: Final = 15.0
 """Maximum wait for the end of a member. A node needs up to ten seconds if its disk hangs."""
 LOG_LINES_SHOWN: Final = 12
+KILLED_STARTS_MAX: Final = 3
+"""A member that is killed during its start is started again this many times. A lack of memory would kill each one."""
 _NOT_FOR_MEMBERS: Final = ("RAFTKV_", "ETCD_", "ETCDCTL_", "NOTIFY_SOCKET", "WATCHDOG_", "LISTEN_", "PYTHONOPTIMIZE")
 """Prefixes of variables that a member does not inherit: they configure other programs, or turn off assertions."""
 
@@ -262,6 +265,7 @@ class Supervisor:
         end = time.monotonic() + within_s
         pause_s = LOOK_AGAIN_S
         self._started = None
+        kills = 0
         while True:
             _reap()
             connection = self._connect()
@@ -273,6 +277,9 @@ class Supervisor:
                     connection.close()
                     raise
                 connection.close()
+            elif self._was_killed() and kills < KILLED_STARTS_MAX:
+                kills += 1
+                self._started = None
             elif self._has_failed():
                 lines = tail(self._home.log, LOG_LINES_SHOWN, offset=self._log_offset)
                 shown = f": {lines[0]}" if len(lines) == 1 else ". Its last log lines:" + "\n  ".join(["", *lines])
@@ -285,8 +292,12 @@ class Supervisor:
             pause_s = min(1.5 * pause_s, LOOK_AGAIN_S_MAX)
 
     def _has_failed(self) -> bool:
-        """Whether this process has started a member that has ended."""
-        return self._started is not None and not self._started.alive
+        """Whether this process has started a member whose end `_reap` has noticed."""
+        return self._started is not None and self._started not in _children
+
+    def _was_killed(self) -> bool:
+        """Whether that member has ended by SIGKILL or SIGTERM."""
+        return self._started is not None and self._started in _killed
 
     def _connect(self) -> socket.socket | None:
         """Connect to the member; None if none is running."""
@@ -417,12 +428,14 @@ def _reap() -> None:
     from raftkv.lab.cluster.process import exit_status
 
     for member in [one for one in _children if not one.alive]:
-        exit_status(member.pid)
+        if exit_status(member.pid) in (-signal.SIGKILL, -signal.SIGTERM):
+            _killed.add(member)
         with suppress(ValueError):  # Another thread might have removed the member from this list.
             _children.remove(member)
 
 
 _children: list[ProcessRef] = []
+_killed: weakref.WeakSet[ProcessRef] = weakref.WeakSet()
 
 
 _supervisors: weakref.WeakSet[Supervisor] = weakref.WeakSet()

@@ -336,3 +336,17 @@ def test_the_ttl_of_a_key_runs_while_the_member_is_stopped(home: Path) -> None:
 
     with raftkv.member(home, linger=0) as kv:
         assert [item.name for item in kv.range()] == ["owner", "session/ann"]
+
+
+def test_a_member_that_is_killed_during_its_start_is_started_again(
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    python = tmp_path / "python"
+    python.write_text(f'#!/bin/sh\nmkdir "$0.killed" && kill -9 $$\nexec "{sys.executable}" "$@"\n')
+    python.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(python))
+
+    with raftkv.member(home, linger=0) as kv:
+        assert kv.increment("starts") == 1
+
+    assert (tmp_path / "python.killed").exists()
