@@ -30,6 +30,7 @@ from raftkv.client.transacting import AsyncAttempt, commit, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import Login
+from raftkv.client.ttl_leases import Lifetime
 from raftkv.client.values import DeleteResult, KeyValue, PutResult, TxnResult
 from raftkv.client.watches.following import AsyncFollow, followed
 from raftkv.client.watches.mirroring import AsyncMirror, Codec, MirrorTask, OnChange, OnError
@@ -81,7 +82,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         lease: SupportsIndex = 0,
         previous: bool = False,
-        ttl: int | None = None,
+        ttl: Lifetime | None = None,
         timeout: float | None = None,
     ) -> PutResult:
         """Store a value.
@@ -152,7 +153,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         lease: SupportsIndex = 0,
         progress: Callable[[int], object] | None = None,
-        ttl: int | None = None,
+        ttl: Lifetime | None = None,
         timeout: float | None = None,
     ) -> int:
         """Store many values, and return their number.
@@ -202,7 +203,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         value: Value,
         *,
         lease: SupportsIndex = 0,
-        ttl: int | None = None,
+        ttl: Lifetime | None = None,
         timeout: float | None = None,
     ) -> PutResult | None:
         """Store a value if the key does not exist; otherwise return None. Arguments as for `put`."""
@@ -215,7 +216,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         old: Old = ...,
         lease: SupportsIndex = 0,
-        ttl: int | None = None,
+        ttl: Lifetime | None = None,
         timeout: float | None = None,
     ) -> PutResult | None:
         """Store a value if the key exists and has the expected value; otherwise return None.
@@ -235,9 +236,37 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         """
         return await self.sender.write(lambda of: calls.replace(key, value, old=old, lease=of), lease, ttl, timeout)
 
+    async def expire(self, key: Key, ttl: Lifetime | None, *, timeout: float | None = None) -> bool:
+        """Give a key a new TTL in place of its TTL or lease, and keep its value. Returns False if it does not exist.
+
+        Args:
+            key: bytes, or text that is encoded as UTF-8.
+            ttl: seconds from now, as for `put`; None: the key becomes permanent.
+            timeout: seconds.
+        """
+        return await self.sender.write(lambda of: calls.attach(key, lease=of), 0, ttl, timeout) is not None
+
+    async def time_to_live(self, key: Key, *, timeout: float | None = None) -> int | None:
+        """Return the whole seconds until a key's TTL or lease ends; None if the key is permanent. `timeout` applies to
+        each of the two requests.
+
+        Raises:
+            KeyError: the key does not exist.
+        """
+        item = await self.sender.send(calls.get(key), timeout)
+        if item is None:
+            raise KeyError(key)
+        return max(0, await self.sender.send(lease_calls.remaining_ttl(item.lease), timeout)) if item.lease else None
+
     @overload
     async def increment(
-        self, key: Key, by: int = 1, *, lease: SupportsIndex = 0, ttl: int | None = None, timeout: float | None = None
+        self,
+        key: Key,
+        by: int = 1,
+        *,
+        lease: SupportsIndex = 0,
+        ttl: Lifetime | None = None,
+        timeout: float | None = None,
     ) -> int: ...
     @overload
     async def increment(
@@ -247,7 +276,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         least: int,
         lease: SupportsIndex = 0,
-        ttl: int | None = None,
+        ttl: Lifetime | None = None,
         timeout: float | None = None,
     ) -> int | None: ...
     async def increment(
@@ -257,7 +286,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         least: int | None = None,
         lease: SupportsIndex = 0,
-        ttl: int | None = None,
+        ttl: Lifetime | None = None,
         timeout: float | None = None,
     ) -> int | None:
         """Add a number to a counter, and return the counter's new value. The value of the key must be a whole number as

@@ -17,7 +17,7 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.operation import Operation
 from raftkv.client.sending import Sender, Sent
-from raftkv.client.ttl_leases import checked_lifetime
+from raftkv.client.ttl_leases import Lifetime, checked_lifetime
 from raftkv.client.values import KeyValue, TxnResult
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2
@@ -111,7 +111,7 @@ async def put_many(
     *,
     lease: SupportsIndex,
     progress: Callable[[int], object] | None,
-    ttl: int | None,
+    ttl: Lifetime | None,
     timeout: float | None,
 ) -> int:
     """Store many values; see `AsyncClient.put_many`."""

@@ -204,6 +204,13 @@ def replace(key: Key, value: Value, *, old: Old, lease: SupportsIndex) -> Operat
     return _put_if(compare, put_request(key, value, lease=lease))
 
 
+def attach(key: Key, *, lease: SupportsIndex) -> Operation[PutResult | None]:
+    """Give a key another lease if the key exists, without changing its value."""
+    data = to_bytes(key)
+    exists = rpc_pb2.Compare(key=data, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)
+    return _put_if(exists, rpc_pb2.PutRequest(key=data, lease=whole("lease", lease), ignore_value=True))
+
+
 def _put_if(compare: rpc_pb2.Compare, put: rpc_pb2.PutRequest) -> Operation[PutResult | None]:
     request = rpc_pb2.TxnRequest(compare=[compare], success=[rpc_pb2.RequestOp(request_put=put)])
     return Operation(

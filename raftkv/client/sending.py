@@ -29,7 +29,7 @@ from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
+from raftkv.client.ttl_leases import ExpiryLeases, Lifetime, checked_lifetime
 from raftkv.errors import Cancelled
 from raftkv.pb import rpc_pb2
 
@@ -101,7 +101,7 @@ class Sender:
         self,
         make: Callable[[SupportsIndex], Operation[T]],
         lease: SupportsIndex,
-        ttl: int | None,
+        ttl: Lifetime | None,
         timeout: float | None,
     ) -> Coroutine[Any, Any, T]:
         """Write a key with a lease or a TTL. `make` creates the request from the ID of the lease."""
@@ -112,7 +112,13 @@ class Sender:
         return self.run(lambda _: self.expiry.write(make, lifetime, seconds))
 
     async def increment(
-        self, key: calls.Key, by: int, least: int | None, lease: SupportsIndex, ttl: int | None, timeout: float | None
+        self,
+        key: calls.Key,
+        by: int,
+        least: int | None,
+        lease: SupportsIndex,
+        ttl: Lifetime | None,
+        timeout: float | None,
     ) -> int | None:
         """Add a number to a counter; see `AsyncClient.increment`."""
         data, number, lease_id = calls.to_bytes(key), calls.whole("by", by), calls.whole("lease", lease)

@@ -117,6 +117,8 @@ class Client(Closing):
     exists = blocking(AsyncClient.exists)
     create = blocking(AsyncClient.create)
     replace = blocking(AsyncClient.replace)
+    expire = blocking(AsyncClient.expire)
+    time_to_live = blocking(AsyncClient.time_to_live)
     increment = blocking(AsyncClient.increment)
     range = converted(AsyncClient.range, Range)
     count = blocking(AsyncClient.count)

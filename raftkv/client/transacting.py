@@ -19,8 +19,10 @@ from raftkv.client.counters import number_in, put_of, unchanged
 from raftkv.client.sending import Sender
 from raftkv.client.threads.forwarding import settled
 from raftkv.client.transaction import OPERATIONS, TxnBuilder
+from raftkv.client.transport.engine import Engine
+from raftkv.client.ttl_leases import Lifetime, checked_lifetime
 from raftkv.client.values import IncrementResult, KeyValue, RangeResult, TxnResult
-from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, Outcome
+from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, NotFound, Outcome
 from raftkv.pb import rpc_pb2
 
 T = TypeVar("T")
@@ -40,6 +42,7 @@ class AttemptBase:
         self._read = transaction.known.copy()
         self._own: dict[bytes, KeyValue | None] = {}
         self._writes = TxnBuilder()
+        self._ttls: dict[bytes, int] = {}
         self.revision = transaction.known_revision
 
     async def find(self, key: Key) -> KeyValue | None:
@@ -55,12 +58,15 @@ class AttemptBase:
             self._read[data], self.revision = item, revision
         return self._read[data]
 
-    def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0) -> None:
-        """Store a value when the transaction is committed."""
+    def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, ttl: Lifetime | None = None) -> None:
+        """Store a value when the transaction is committed. `lease` and `ttl` are as for `AsyncClient.put`."""
+        lifetime = checked_lifetime(ttl, lease)
         operation = OPERATIONS.put(key, value, lease=lease)
         request = operation.op.request_put
         self._own[request.key] = KeyValue(request.key, request.value, 0, 0, 0, request.lease)
         self._write(request.key, operation.op)
+        if lifetime is not None:
+            self._ttls[request.key] = lifetime
 
     def delete(self, key: Key) -> None:
         """Delete a key when the transaction is committed."""
@@ -70,6 +76,7 @@ class AttemptBase:
 
     def _write(self, key: bytes, operation: rpc_pb2.RequestOp) -> None:
         """Add a write. It replaces an earlier write to the same key: a transaction can change a key only once."""
+        self._ttls.pop(key, None)
         others = [one for one in self._writes.request.success if _key_of(one) != key]
         del self._writes.request.success[:]
         self._writes.request.success.extend([*others, operation])
@@ -80,7 +87,7 @@ class AttemptBase:
             return True
         builder = self._writes.when(*(unchanged(key, item) for key, item in self._read.items()))
         builder.otherwise(*map(OPERATIONS.get, self._read))
-        done = await self._transaction.send(builder)
+        done = await self._transaction.send_with_ttls(builder, self._ttls)
         if done.succeeded:
             self._transaction.succeeded(self._read)
         else:
@@ -125,6 +132,27 @@ class _Transaction:
 
     async def send(self, builder: TxnBuilder) -> TxnResult:
         return await self._sender.send(calls.txn(builder.request), self.left_s)
+
+    async def send_with_ttls(self, builder: TxnBuilder, ttls: dict[bytes, int]) -> TxnResult:
+        """Send a transaction, in which the puts of the keys in `ttls` get shared leases with these TTLs."""
+        if not ttls:
+            return await self.send(builder)
+        expiry = self._sender.expiry
+
+        async def send(engine: Engine) -> TxnResult:
+            while True:
+                for put in (operation.request_put for operation in builder.request.success):
+                    if put.key in ttls:
+                        put.lease = await expiry.take(ttls[put.key], timeout=self.left_s)
+                try:
+                    return await engine.perform(calls.txn(builder.request), self.left_s)
+                except NotFound as error:
+                    # The missing lease might also be one that the caller has passed.
+                    has_own = any(one.request_put.lease and _key_of(one) not in ttls for one in builder.request.success)
+                    if not expiry.forget(error) or has_own or time.monotonic() >= self._end:
+                        raise
+
+        return await self._sender.run(send)
 
     async def read(self, key: bytes, revision: int) -> tuple[KeyValue | None, int]:
         """Read a key at `revision` (0: the current revision). Returns the item and the revision of the read."""

@@ -16,7 +16,8 @@ from bisect import bisect_left, insort
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, SupportsIndex, TypeVar
+from datetime import timedelta
+from typing import Any, Final, SupportsIndex, TypeVar
 from weakref import WeakValueDictionary
 
 from raftkv.client.coordination.lease_validity import now
@@ -27,6 +28,9 @@ from raftkv.client.transport.outcomes import too_late
 from raftkv.errors import LEASE_NOT_FOUND, ConfigError, NotFound, RequestError
 
 T = TypeVar("T")
+
+Lifetime = float | timedelta
+"""The TTL of a key: whole seconds, as a number or a `timedelta`."""
 
 EARLY: Final = 0.01
 """A key can expire earlier than requested, by at most this fraction of its TTL."""
@@ -155,15 +159,18 @@ class ExpiryLeases:
         insort(self._leases, SharedLease(lease_id, sent_at + granted_ttl), key=_expiry)
 
 
-def checked_lifetime(ttl: int | None, lease: SupportsIndex) -> int | None:
-    """Check the TTL of a key.
+def checked_lifetime(ttl: Lifetime | None, lease: SupportsIndex) -> int | None:
+    """Return the TTL of a key in seconds.
 
     Raises:
         ConfigError: the TTL is not a whole number greater than 0, or the key also has a lease.
     """
     if ttl is not None and lease != 0:
         raise ConfigError("a key has either a ttl or a lease, not both")
-    return None if ttl is None else checked_ttl(ttl)
+    if ttl is None:
+        return None
+    seconds: Any = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    return checked_ttl(int(seconds) if isinstance(seconds, float) and seconds.is_integer() else seconds)
 
 
 def _expiry(lease: SharedLease) -> float:

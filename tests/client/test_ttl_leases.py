@@ -8,6 +8,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -150,7 +151,7 @@ def test_a_put_with_a_ttl_succeeds_after_its_shared_lease_was_revoked(
     assert name in kv
 
 
-@pytest.mark.parametrize("ttl", [0, -1, 1.5, "3"])
+@pytest.mark.parametrize("ttl", [0, -1, 1.5, "3", float("inf"), timedelta(milliseconds=1)])
 def test_a_ttl_of_a_key_must_be_whole_seconds(ttl: Any) -> None:
     with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(raftkv.ConfigError, match=r"^ttl is"):
         kv.put("k", "v", ttl=ttl)
@@ -162,3 +163,36 @@ async def test_a_key_cannot_have_both_a_ttl_and_a_lease() -> None:
     async with raftkv.aio.connect("127.0.0.1:1") as akv:
         with pytest.raises(raftkv.ConfigError, match="either a ttl or a lease"):
             await akv.put("k", "v", ttl=3, lease=5)
+
+
+@pytest.mark.parametrize("ttl", [6000, 6000.0, timedelta(minutes=100)])
+def test_the_ttl_of_a_key_can_be_read_replaced_and_removed(kv: raftkv.Client, name: str, ttl: Any) -> None:
+    kv.put(name, "ann", ttl=600)
+    assert 0 < (kv.time_to_live(name) or 0) <= 600
+
+    assert kv.expire(name, ttl)
+    assert 600 < (kv.time_to_live(name) or 0) <= 6000
+
+    assert kv.expire(name, None)
+    assert (kv.time_to_live(name), kv.require(name).text) == (None, "ann")
+
+
+def test_a_missing_key_has_no_ttl_and_gets_none(kv: raftkv.Client, name: str) -> None:
+    assert not kv.expire(name, 600)
+
+    with pytest.raises(KeyError):
+        kv.time_to_live(name)
+
+
+def test_the_last_put_of_a_key_in_transact_decides_its_ttl(kv: raftkv.Client, endpoint: str, name: str) -> None:
+    kv.put(name, "", ttl=600)
+    revoke(endpoint, kv.require(name).lease)  # The client still has this lease in its cache.
+
+    def write(attempt: Any) -> None:
+        attempt.put(name, "ann", ttl=600)
+        attempt.put(f"{name}-kept", "bob", ttl=600)
+        attempt.put(f"{name}-kept", "bob")
+
+    kv.transact(write)
+
+    assert (bool(kv.time_to_live(name)), kv.time_to_live(f"{name}-kept")) == (True, None)

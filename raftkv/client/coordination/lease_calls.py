@@ -57,6 +57,12 @@ def granted_ttl(lease_id: int) -> Operation[int]:
     return Operation(TIME_TO_LIVE, request.SerializeToString(), lambda response: int(response.grantedTTL))
 
 
+def remaining_ttl(lease_id: int) -> Operation[int]:
+    """Get the whole seconds that a lease has left; negative if it does not exist."""
+    request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease_id)
+    return Operation(TIME_TO_LIVE, request.SerializeToString(), lambda response: int(response.TTL))
+
+
 def keys(lease_id: int) -> Operation[tuple[bytes, ...]]:
     """Get the keys attached to a lease, in order."""
     request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease_id, keys=True)
