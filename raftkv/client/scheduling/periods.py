@@ -15,7 +15,6 @@ from typing import Final, Literal
 from zoneinfo import ZoneInfo
 
 from raftkv.errors import ConfigError
-from raftkv.extras import how_to_install
 
 Period = str | int | timedelta
 """The length of a period, as a text such as "5m", a number of seconds, or a `timedelta`; or a cron expression."""
@@ -92,6 +91,8 @@ class Cron:
         try:
             from cronsim import CronSim, CronSimError
         except ModuleNotFoundError:
+            from raftkv.extras import how_to_install
+
             raise ConfigError(f"a cron expression needs the package cronsim: {how_to_install('cron')}") from None
         self._times = CronSim
         self.text = " ".join(expression.split())
