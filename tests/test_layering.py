@@ -12,7 +12,7 @@ import pytest
 PACKAGE = Path(__file__).parent.parent / "raftkv"
 
 ROWS: dict[int, set[str]] = {
-    10: {"testing", "embedded"},
+    10: {"adapters", "testing", "embedded"},
     9: {"cli", "lab"},
     8: {"server.gateway", "server.metrics", "server.page"},
     7: {"server", "client", "aio"},

@@ -1,0 +1,79 @@
+"""Turns the settings of an adapter into a client."""
+
+from __future__ import annotations
+
+import atexit
+from collections.abc import Mapping, Sequence
+from pkgutil import resolve_name
+from typing import Any, Final
+
+from raftkv.client import Client, connect
+from raftkv.errors import ConfigError
+
+CONNECT_OPTIONS: Final = ("endpoints", "timeout", "ca_cert", "cert", "key", "user", "password")
+
+_clients: dict[str, Client] = {}
+"""Clients by their arguments. Django creates a backend for each thread or request, and all of them share one client."""
+
+
+class Store:
+    """The client and the keys of an adapter.
+
+    Attributes:
+        prefix: the beginning of all keys of the adapter.
+    """
+
+    def __init__(self, options: Mapping[str, Any], *, prefix: str, others: Sequence[str] = ()) -> None:
+        """Check the options, without connecting.
+
+        Args:
+            options: `prefix`, and either `client` or arguments of `raftkv.connect`.
+            prefix: the default prefix.
+            others: names of further options, which the adapter reads itself.
+
+        Raises:
+            ConfigError: an option is unknown or invalid.
+        """
+        allowed = ("client", "prefix", *CONNECT_OPTIONS, *others)
+        if unknown := [name for name in options if name not in allowed]:
+            raise ConfigError(f"raftkv has no option {unknown[0]!r}; allowed: {', '.join(allowed)}")
+        self.prefix: str = options.get("prefix", prefix)
+        if not isinstance(self.prefix, str) or not self.prefix.endswith("/"):
+            raise ConfigError(f"prefix is {self.prefix!r}; allowed: text that ends with '/', such as {prefix!r}")
+        self._client: object = options.get("client")
+        self._arguments = {name: options[name] for name in CONNECT_OPTIONS if name in options}
+        if self._client is not None and self._arguments:
+            raise ConfigError(f"client cannot be combined with {', '.join(self._arguments)}, because it has its own")
+
+    @property
+    def kv(self) -> Client:
+        """The client. If the option `client` is a dotted name, the first use imports its module.
+
+        Raises:
+            ConfigError: an argument of `raftkv.connect` is invalid, or the option `client` is not a blocking client.
+        """
+        if self._client is None:
+            self._client = _shared_client(self._arguments)
+        elif isinstance(self._client, str):
+            self._client = _imported(self._client)
+        if not isinstance(self._client, Client):
+            raise ConfigError(f"client is {self._client!r}; allowed: a result of raftkv.connect or raftkv.member")
+        return self._client
+
+
+def _shared_client(arguments: Mapping[str, Any]) -> Client:
+    """Return this process's client with these arguments. There is no lock, because a fork could copy it while held."""
+    name = repr(arguments)
+    if name not in _clients:
+        # If two threads get here, one of the clients is never used, and therefore never connects.
+        new = connect(**arguments)
+        atexit.register(new.close)
+        _clients.setdefault(name, new)
+    return _clients[name]
+
+
+def _imported(name: str) -> object:
+    try:
+        return resolve_name(name)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise ConfigError(f"client {name!r} cannot be imported: {error}") from error

@@ -1,0 +1,93 @@
+"""Values with an exact time of expiry.
+
+The TTL of a key is not exact: it lasts at least two seconds, and can end a little early or late. An entry therefore
+begins with its time of expiry, which readers compare with their clock. The key's TTL is a little longer, and only frees
+the space.
+
+    01798296000.250000 data
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from raftkv.client import Attempt, Client, KeyValue
+from raftkv.client.threads.forwarding import finished
+from raftkv.client.ttl_leases import EARLY
+from raftkv.errors import NotFound
+
+T = TypeVar("T")
+
+NEVER: Final = 99_999_999_999.0
+"""The latest time of expiry that can be stored."""
+TTL_MAX_S: Final = 100 * 365 * 86400
+"""The key of an entry that lasts longer has no TTL."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """Data that expires at a time in seconds since 1970."""
+
+    data: bytes
+    expires_at: float
+
+    def __bytes__(self) -> bytes:
+        return time_bytes(self.expires_at) + b" " + self.data
+
+    @property
+    def ttl(self) -> int | None:
+        """The TTL for the entry's key."""
+        left_s = max(0.0, self.expires_at - time.time())
+        return None if left_s > TTL_MAX_S else math.ceil(left_s / (1 - EARLY)) + 1
+
+
+def time_bytes(at: float) -> bytes:
+    """Encode a time so that later times sort later."""
+    return b"%018.6f" % min(max(0.0, at), NEVER)
+
+
+def entry_in(item: KeyValue | None) -> Entry | None:
+    """Return the entry that a key holds; None if the key is missing or the entry has expired."""
+    if item is None:
+        return None
+    expires_at, _, data = item.value.partition(b" ")
+    return Entry(data, float(expires_at)) if float(expires_at) > time.time() else None
+
+
+def update(kv: Client, key: str, change: Callable[[KeyValue | None], Entry | None]) -> Entry | None:
+    """Replace the entry of a key atomically, and return the new entry.
+
+    `change` gets the key, and returns the new entry or None to write nothing. It is called again after a conflict.
+    """
+
+    def attempt_change(attempt: Attempt) -> Entry | None:
+        item = attempt.get(key)
+        old, new = entry_in(item), change(item)
+        if new is not None:
+            keeps_lease = item is not None and old is not None and old.expires_at == new.expires_at
+            attempt.put(key, bytes(new), lease=item.lease if item and keeps_lease else shared_lease(kv, new.ttl))
+        return new
+
+    return with_shared_lease(kv, lambda: kv.transact(attempt_change))
+
+
+def shared_lease(kv: Client, ttl: int | None) -> int:
+    """Return the ID of a lease that gives a key this TTL; 0 for no TTL."""
+    if ttl is None:
+        return 0
+    sender = kv.sender
+    return finished(sender.run(lambda _: sender.expiry.take(ttl, timeout=sender.timeout), is_repeatable=True))
+
+
+def with_shared_lease(kv: Client, write: Callable[[], T]) -> T:
+    """Call a function that uses `shared_lease`, and call it once more if the lease was revoked."""
+    try:
+        return write()
+    except NotFound as error:
+        if not kv.sender.expiry.forget(error):
+            raise
+    return write()
