@@ -14,7 +14,8 @@ from raftkv.client.coordination.electing import AsyncElection, AsyncObservation
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.locking import AsyncLock
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule
-from raftkv.client.scheduling.jobs import AsyncJob, AsyncJobQueue
+from raftkv.client.scheduling.job_queue import AsyncJobQueue
+from raftkv.client.scheduling.jobs import AsyncJob
 from raftkv.client.scheduling.semaphore import AsyncSemaphore
 from raftkv.client.transacting import AsyncAttempt
 from raftkv.client.watches.following import AsyncFollow

@@ -36,7 +36,9 @@ from raftkv.client.coordination.locking import AsyncLock, Lock
 from raftkv.client.limits import Limits
 from raftkv.client.maintenance import Alarm, AsyncMaintenance, Maintenance
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, Run, Schedule
-from raftkv.client.scheduling.jobs import AsyncJob, AsyncJobQueue, Job, JobQueue
+from raftkv.client.scheduling.job_listing import JobInfo
+from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
+from raftkv.client.scheduling.jobs import AsyncJob, Job
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, Semaphore
 from raftkv.client.synchronous import Attempt, Client, Range, Txn
 from raftkv.client.transacting import AsyncAttempt
@@ -88,6 +90,7 @@ __all__ = [
     "HashResult",
     "IncrementResult",
     "Job",
+    "JobInfo",
     "JobQueue",
     "Json",
     "KeyReference",

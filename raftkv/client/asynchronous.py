@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, overload
@@ -20,8 +20,9 @@ from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.locking import AsyncLock
 from raftkv.client.limits import Limits
 from raftkv.client.pages import Pages
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules, Duration
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash
-from raftkv.client.scheduling.jobs import AsyncJobQueue
+from raftkv.client.scheduling.job_queue import AsyncJobQueue
 from raftkv.client.scheduling.leading import leading_async
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, SlotQueue, checked_slots
@@ -752,7 +753,15 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         return AsyncSemaphore(name, make)
 
-    def queue(self, name: Key, *, ttl: int = 10) -> AsyncJobQueue:
+    def queue(
+        self,
+        name: Key,
+        *,
+        ttl: int = 10,
+        attempts: int = ATTEMPTS_MAX,
+        pauses: Duration | Sequence[Duration] = PAUSES_S,
+        time_limit: Duration | None = None,
+    ) -> AsyncJobQueue:
         """A queue of jobs for any number of workers.
 
             await kv.queue("mails").put(raftkv.Json({"to": "ann"}))
@@ -763,7 +772,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         Guaranteed: a job is not lost once `put` has returned. Only one worker can complete a job with `job.done(...)`,
         which applies the worker's writes in the same transaction. If a worker dies, another worker gets its jobs after
-        the TTL. After five failed attempts, a job moves to the failed jobs, which `failed()` returns.
+        the TTL. After its last attempt, a job moves to the failed jobs, which `failed()` returns.
 
         Not guaranteed: a job might *run* more than once, because a worker can die after it has finished the job and
         before it calls `done`. The order of the jobs is not guaranteed either. Workers take jobs roughly in the order
@@ -772,8 +781,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Args:
             name: name of the queue. All keys of the queue begin with NAME/.
             ttl: seconds after which the jobs of a dead worker return to the queue.
+            attempts: number of failed attempts after which this worker gives a job up.
+            pauses: seconds or `timedelta`s to wait after the first, second, … failure. The last pause is repeated.
+            time_limit: seconds or a `timedelta` after which an attempt has failed, and `job.lost` is set.
         """
-        return AsyncJobQueue(self, name, ttl)
+        return AsyncJobQueue(self, name, ttl, AttemptRules.checked(attempts, pauses, time_limit))
 
     def txn(self) -> AsyncTxn:
         """Build a transaction: `await kv.txn().when(...).then(...).otherwise(...).commit()`."""

@@ -62,6 +62,7 @@ class Sender:
         expiry: creates the leases of keys with a TTL.
         counters: combines concurrent increments of the same counter.
         schedules: periodic jobs of this client, by name.
+        dispatchers: the objects that take jobs for this client, by the name of their queue.
         contention: keys on which transactions have recently conflicted.
     """
 
@@ -75,6 +76,7 @@ class Sender:
         self.backoff: Final = Backoff()
         self.counters: Final = Counters(self.expiry, self.backoff)
         self.schedules: Final = WeakValueDictionary[str, object]()
+        self.dispatchers: Final = WeakValueDictionary[bytes, Any]()
         self.contention: Final = Contention()
 
     @property

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -19,8 +19,9 @@ from raftkv.client.coordination.locking import Lock
 from raftkv.client.limits import DEFAULT_TIMEOUT_S as DEFAULT_TIMEOUT_S
 from raftkv.client.limits import Limits
 from raftkv.client.maintenance import Maintenance
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules, Duration
 from raftkv.client.scheduling.every import OnCrash, Run, Schedule
-from raftkv.client.scheduling.jobs import JobQueue
+from raftkv.client.scheduling.job_queue import JobQueue
 from raftkv.client.scheduling.leading import leading
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import Semaphore, SlotQueue, checked_slots
@@ -258,8 +259,16 @@ class Client(Closing):
         return Semaphore(name, make)
 
     @described_by(AsyncClient.queue)
-    def queue(self, name: Key, *, ttl: int = 10) -> JobQueue:
-        return JobQueue(self, name, ttl)
+    def queue(
+        self,
+        name: Key,
+        *,
+        ttl: int = 10,
+        attempts: int = ATTEMPTS_MAX,
+        pauses: Duration | Sequence[Duration] = PAUSES_S,
+        time_limit: Duration | None = None,
+    ) -> JobQueue:
+        return JobQueue(self, name, ttl, AttemptRules.checked(attempts, pauses, time_limit))
 
     @described_by(AsyncClient.txn)
     def txn(self) -> Txn:

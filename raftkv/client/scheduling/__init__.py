@@ -6,7 +6,7 @@ leases and transactions, so it also works with etcd.
 | `leading.py` | `leading` | at most one process considers itself the leader | that an earlier leader stops in time |
 | `every.py` | `every` | each period's run is completed once, with its writes | that the job *runs* only once |
 | `semaphore.py` | `semaphore` | at most n processes consider themselves holders | protection of data outside the store |
-| `jobs.py` | `queue` | each job is completed once, with its writes | that the job *runs* only once; the order of jobs |
+| `job_queue.py` | `queue` | each job is completed once, with its writes | that the job *runs* only once; the order of jobs |
 
 Each owner (a leader, the holder of a slot, or a worker with a job) has a *fence*: a condition for transactions that
 holds only while this process is the owner. A process can be paused at any point. Therefore, only a write with the

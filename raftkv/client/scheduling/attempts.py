@@ -10,11 +10,13 @@ import math
 import random
 import signal
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
 from typing import Final, TypeVar
 
 from raftkv.client.sending import Sender
-from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
+from raftkv.errors import TOO_MANY_REQUESTS, ConfigError, Outcome, ResourceExhausted
 
 log: Final = logging.getLogger("raftkv.jobs")
 """This logger has no handler, so Python prints its warnings and errors in programs that do not configure logging."""
@@ -22,12 +24,49 @@ log: Final = logging.getLogger("raftkv.jobs")
 T = TypeVar("T")
 
 ATTEMPTS_MAX: Final = 5
-"""Attempts after which a job or a run is given up. Without a limit, a job that crashes its process would be repeated
-forever.
+"""Attempts after which a run, and by default a job, is given up. Without a limit, a job that crashes its process would
+be repeated forever.
 """
+PAUSES_S: Final = (1, 2, 4, 8)
+DURATION_MAX_S: Final = 100 * 365 * 86400
 BUSY_PAUSE_MIN_S: Final = 0.05
 BUSY_PAUSE_MAX_S: Final = 2.0
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
+
+
+Duration = float | timedelta
+"""Seconds, or a `timedelta`."""
+
+
+@dataclass(frozen=True, slots=True)
+class AttemptRules:
+    """How often and for how long a worker tries a job; see `AsyncClient.queue`."""
+
+    attempts: int
+    pauses_s: tuple[float, ...]
+    time_limit_s: float | None
+
+    @staticmethod
+    def checked(attempts: int, pauses: Duration | Sequence[Duration], time_limit: Duration | None) -> AttemptRules:
+        """Return the rules for a user's arguments, or raise ConfigError."""
+        if not isinstance(attempts, int) or isinstance(attempts, bool) or attempts < 1:
+            raise ConfigError(f"attempts is {attempts!r}; it must be a whole number greater than 0")
+        given = pauses if isinstance(pauses, Sequence) and pauses and not isinstance(pauses, str | bytes) else [pauses]
+        limit_s = None if time_limit is None else seconds_of("time_limit", time_limit)
+        if limit_s == 0:
+            raise ConfigError("time_limit is 0; it must be greater than 0, or None for no limit")
+        return AttemptRules(attempts, tuple(seconds_of("a pause", pause) for pause in given), limit_s)
+
+    def pause_after(self, failures: int) -> float:
+        return self.pauses_s[min(failures, len(self.pauses_s)) - 1]
+
+
+def seconds_of(name: str, duration: object) -> float:
+    """Return the seconds of the argument `name`, or raise ConfigError unless it is a `Duration`."""
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds <= DURATION_MAX_S:
+        raise ConfigError(f"{name} is {duration!r}; it must be a number of seconds or a timedelta, from 0 to 100 years")
+    return seconds
 
 
 def is_orderly(error: BaseException) -> bool:

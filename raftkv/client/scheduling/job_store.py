@@ -1,152 +1,414 @@
 """The keys of a job queue, and the transactions that change them. Pure.
 
-    `NAME/jobs/18a3…`     contains a job. The version of this key is the number of attempts plus one.
-    `NAME/taken/18a3…`    exists while a worker has the job. If the worker dies, this key is deleted.
-    `NAME/failed/18a3…`   contains a job that has failed too often.
+    NAME/jobs/KEY               the value of a job. The version of this key is the number of claims plus one
+    NAME/taken/KEY              the claim of a worker, on its lease; or, with an empty value, a short pause
+    NAME/jobs.notes/KEY         the `Notes` of a job that was interrupted or has failed before
+    NAME/jobs.delayed/KEY       a job that must not begin yet: its notes, a newline, and its value
+    NAME/jobs.due/TIME/KEY      the delayed jobs in the order in which they become due
+    NAME/jobs.ids/ID            the KEY of the unfinished job that has an ID of the user's choice
+    NAME/failed/ID              the value of a job that was given up
+    NAME/failed.notes/ID        its notes
 
-The IDs of jobs begin with the time, so workers take jobs in about the order in which they were added. After a failed
-attempt, there is a pause before the next attempt. For this pause, the worker attaches the key `NAME/taken/18a3…` to a
-lease that is not renewed. When the lease expires, the key is deleted, and any worker can take the job.
+A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `TIME-RANDOM` is also the ID of its job,
+and `TIME=ID` contains an ID of the user's choice.
+
+Release 55c204a uses only `jobs/`, `taken/` and `failed/`, and its workers can run beside today's. A job without a delay
+and with the default attempts therefore stays in these keys, and changes them as that release does. An old worker leaves
+the notes and the ID of its job behind, so these count only while their job exists.
 """
 
 from __future__ import annotations
 
+import json
+import re
 import secrets
 import time
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, fields, replace
 from typing import Final
 
-from raftkv.client import calls
-from raftkv.client.calls import Key, Value, to_bytes
+from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.key_queue import QueueEntry
-from raftkv.client.transaction import OPERATIONS, TxnBuilder, TxnOperation
+from raftkv.client.transaction import TxnBuilder, TxnOperation
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
-from raftkv.client.watches.watch_cursor import WatchEvent
+from raftkv.errors import ConfigError
 from raftkv.pb import key_queue_requests as requests
-from raftkv.pb import rpc_pb2
+from raftkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 
-PAGE: Final = 100
-"""Number of jobs that are read at once to find a job that no worker has taken."""
+DIED: Final = "the worker died or lost its lease"
+ID_BYTES_MAX: Final = 200
+DUE_PAGE: Final = 32
+"""Number of delayed jobs that a worker moves to the waiting jobs at a time."""
+_TIME: Final = re.compile(rb"[0-9a-f]{16}")
+_OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)")
 
 
 @dataclass(frozen=True, slots=True)
-class Claimed:
-    """A job, and the key that shows which worker has taken it."""
+class Notes:
+    """The history of a job. It is stored as JSON, without the fields that have their default values.
 
+    Attributes:
+        earlier: number to add to the claims that the job's key has counted. Moving a job resets the version of its key,
+            and a claim that was returned unused is no attempt.
+        excused: number of attempts that ended with an orderly stop.
+        version: version of the job's key when a worker last ended an attempt. A free job with a higher version has lost
+            its worker.
+        has_died: whether a worker has died in the last attempt that failed.
+        begun_by: the worker of the last allowed attempt, which cannot write its name when it dies.
+        due_ns: end of the delay or pause, in nanoseconds since 1970.
+        key: the KEY of a failed job.
+        error, traceback, worker, failed_ns: the last failure.
+    """
+
+    earlier: int = 0
+    excused: int = 0
+    version: int = 1
+    has_died: bool = False
+    begun_by: str | None = None
+    due_ns: int = 0
+    key: str | None = None
+    error: str | None = None
+    traceback: str | None = None
+    worker: str | None = None
+    failed_ns: int = 0
+
+    def __bytes__(self) -> bytes:
+        values = {name: value for name, default in _DEFAULTS.items() if (value := getattr(self, name)) != default}
+        return json.dumps(values, separators=(",", ":")).encode()
+
+    @staticmethod
+    def parse(data: bytes) -> Notes:
+        return Notes(**{name: value for name, value in json.loads(data).items() if name in _DEFAULTS})
+
+
+_DEFAULTS: Final = {field.name: field.default for field in fields(Notes)}
+NO_NOTES: Final = Notes()
+
+
+@dataclass(slots=True)
+class StoredJob:
+    """A job below `NAME/jobs/`. `key` is its KEY."""
+
+    key: bytes
     item: KeyValue
-    claim: QueueEntry
+    notes: Notes = NO_NOTES
+
+    @staticmethod
+    def unclaimed(key: bytes, item: KeyValue, notes: Notes) -> StoredJob:
+        """Return a job that no worker has. If the worker of its last attempt has died, the notes say so."""
+        if item.version > notes.version:
+            notes = replace(
+                notes, has_died=True, error=DIED, traceback=None, worker=notes.begun_by, begun_by=None, failed_ns=0
+            )
+        return StoredJob(key, item, notes)
+
+    @property
+    def id(self) -> str:
+        return id_of(self.key).decode()
+
+    @property
+    def attempts(self) -> int:
+        """Number of attempts that have begun."""
+        return self.notes.earlier + self.item.version - 1
+
+    @property
+    def attempts_used(self) -> int:
+        """Number of attempts that count towards the limit."""
+        return self.attempts - self.notes.excused
+
+    def ended(self) -> Notes:
+        """Return the notes that a worker writes when it ends its attempt."""
+        return replace(self.notes, version=self.item.version, begun_by=None, due_ns=0)
+
+
+@dataclass(slots=True)
+class Page:
+    """A part of a queue at one revision.
+
+    Attributes:
+        free: the jobs that no worker has, oldest first and without values.
+        free_count: number of free jobs in the whole requested range.
+        following: KEY at which the next page begins; None at the end of the range.
+        orphans: KEYs of notes without a job.
+        due: the first delayed jobs, as pairs of due time and KEY.
+    """
+
+    revision: int
+    free: list[StoredJob]
+    free_count: int
+    following: bytes | None
+    orphans: list[bytes]
+    due: list[tuple[int, bytes]]
 
 
 class JobStore:
-    """Creates the requests for one job queue."""
+    """Creates the requests for one job queue. Workers can send each of their transactions several times."""
 
     def __init__(self, name: Key) -> None:
         self.name = to_bytes(name, "name")
         self.prefix = self.name + b"/"
         self.jobs = self.prefix + b"jobs/"
         self.taken = self.prefix + b"taken/"
+        self.notes = self.prefix + b"jobs.notes/"
+        self.delayed = self.prefix + b"jobs.delayed/"
+        self.due = self.prefix + b"jobs.due/"
+        self.ids = self.prefix + b"jobs.ids/"
         self.failed = self.prefix + b"failed/"
+        self.failed_notes = self.prefix + b"failed.notes/"
 
-    def id_of(self, job: KeyValue) -> str:
-        return job.key[len(self.jobs) :].decode()
+    # Adding and deleting jobs.
 
-    def add(self, job_id: str, value: Value) -> rpc_pb2.PutRequest:
-        """Add a job."""
-        return calls.put_request(self.jobs + job_id.encode(), value)
+    def add(self, key: bytes, value: bytes, due_ns: int = 0) -> TxnRequest:
+        """Add a job, unless its ID is in use. In that case, read the key of the ID."""
+        puts = self._delay(key, value, Notes(due_ns=due_ns)) if due_ns else [_put(self.jobs + key, value)]
+        if (own_id := id_of(key)) == key:
+            return TxnRequest(success=puts)
+        index = self.ids + own_id
+        return TxnRequest(compare=[_missing(index)], success=[*puts, _put(index, key)], failure=[_get(index)])
 
-    def page(self, after: bytes, last: bytes | None) -> rpc_pb2.TxnRequest:
-        """Create a transaction that reads a page of jobs and their claims, without values.
+    def despite_leftover(self, adding: TxnRequest, index: KeyValue) -> TxnRequest:
+        """Change a request of `add` or `retry`, so that it succeeds if the job that had its ID does not exist."""
+        is_gone = [_unchanged(index), _missing(self.jobs + index.value), _missing(self.delayed + index.value)]
+        return TxnRequest(compare=[*is_gone, *adding.compare[1:]], success=adding.success)
 
-        The page begins after the key `after`, and ends at `last` (None: no end). The claims are read from the same
-        position, because earlier claims would use up the limit.
+    def retry(self, failed: KeyValue, notes: Notes) -> TxnRequest:
+        """Move a failed job back to the waiting jobs, under the conditions of `add`."""
+        job_id = failed.key.removeprefix(self.failed)
+        key = job_id if notes.key is None else notes.key.encode()
+        request = self.add(key, failed.value)
+        request.compare.append(_unchanged(failed))
+        request.success.extend(map(_delete, (failed.key, self.failed_notes + job_id, self.notes + key)))
+        return request
+
+    def delete(self, item: KeyValue, due_ns: int) -> TxnRequest:
+        """Delete a job in any state, unless its key `item` has changed."""
+        if item.key.startswith(self.failed):
+            deletions = [_delete(item.key), _delete(self.failed_notes + item.key[len(self.failed) :])]
+        elif item.key.startswith(self.delayed):
+            key = item.key[len(self.delayed) :]
+            deletions = [_delete(item.key), _delete(self._due_key(due_ns, key)), *self._free_id(key)]
+        else:
+            key = item.key[len(self.jobs) :]
+            deletions = [*self._remove(key), *self._free_id(key)]
+        return TxnRequest(compare=[_unchanged(item)], success=deletions)
+
+    # Finding jobs.
+
+    def page(self, start: bytes, end: bytes | None, limit: int, due_before_ns: int) -> TxnRequest:
+        """Read up to `limit` jobs from the KEY `start` to `end` (None: no end), and the first delayed jobs."""
+        reads = [
+            RangeRequest(
+                key=area + start,
+                range_end=requests.end_of(area) if end is None else area + end,
+                limit=limit,
+                keys_only=area != self.notes,
+            )
+            for area in (self.jobs, self.taken, self.notes)
+        ]
+        due_end = self._due_key(due_before_ns, b"")
+        reads.append(RangeRequest(key=self.due, range_end=due_end, limit=DUE_PAGE, keys_only=True))
+        return TxnRequest(success=[RequestOp(request_range=read) for read in reads])
+
+    def parse_page(self, done: TxnResult) -> Page:
+        """Return the result of `page`. It ends where the first of its three lists was cut off by the limit."""
+        *lists, due = ranges_in(done)
+        jobs, taken, notes = (
+            by_key(area, found.items) for area, found in zip((self.jobs, self.taken, self.notes), lists, strict=True)
+        )
+        ends = [max(keys) for keys, found in zip((jobs, taken, notes), lists, strict=True) if found.more]
+        following = min(ends) + b"\0" if ends else None
+        free = [
+            StoredJob.unclaimed(key, item, notes_in(notes.get(key)))
+            for key, item in jobs.items()
+            if key not in taken and (following is None or key < following)
+        ]
+        orphans = [key for key in notes if key not in jobs and (following is None or key < following)]
+        free_count = max(len(free), lists[0].count - lists[1].count)
+        return Page(done.revision, free, free_count, following, orphans, [self.parse_due(one.key) for one in due.items])
+
+    def parse_due(self, due_key: bytes) -> tuple[int, bytes]:
+        """Return the due time and the KEY of a key below `NAME/jobs.due/`."""
+        due_time, _, key = due_key[len(self.due) :].partition(b"/")
+        return int(due_time, 16), key
+
+    def sweep(self, orphan: bytes) -> TxnRequest:
+        """Delete notes whose job does not exist."""
+        return TxnRequest(compare=[_missing(self.jobs + orphan)], success=[_delete(self.notes + orphan)])
+
+    def promote(self, due_ns: int, key: bytes, delayed: KeyValue | None) -> TxnRequest:
+        """Move a delayed job to the waiting jobs. `delayed` is its key, which was read after its due time."""
+        forget = _delete(self._due_key(due_ns, key))
+        if delayed is None:
+            return TxnRequest(compare=[_missing(self.delayed + key)], success=[forget])
+        notes, value = split_delayed(delayed)
+        if notes.due_ns != due_ns:  # The job was promoted, and was then delayed again.
+            return TxnRequest(compare=[_unchanged(delayed)], success=[forget])
+        writes = [forget, _delete(delayed.key), _put(self.jobs + key, value)]
+        if (notes := replace(notes, due_ns=0)) != NO_NOTES:
+            writes.append(_put(self.notes + key, bytes(notes)))
+        return TxnRequest(compare=[_unchanged(delayed)], success=writes)
+
+    # Beginning and ending attempts.
+
+    def claim(self, job: StoredJob, lease: int, token: bytes) -> RequestOp:
+        """Take a free job, and return its value. If the job is not free, read its claim instead: `token` shows whether
+        an earlier copy of this request has created it.
         """
-        claims = self.taken + after[len(self.jobs) :] + b"\0"
-        end = requests.end_of(self.jobs) if last is None else last + b"\0"
-        jobs = rpc_pb2.RangeRequest(key=after + b"\0", range_end=end, limit=PAGE, keys_only=True)
-        taken = rpc_pb2.RangeRequest(key=claims, range_end=requests.end_of(self.taken), limit=PAGE, keys_only=True)
-        return rpc_pb2.TxnRequest(success=[_range(jobs), _range(taken)])
+        claim = self.taken + job.key
+        count = PutRequest(key=job.item.key, ignore_value=True, prev_kv=True)
+        writes = [RequestOp(request_put=count), RequestOp(request_put=PutRequest(key=claim, value=token, lease=lease))]
+        if job.notes.begun_by is not None:
+            writes.append(_put(self.notes + job.key, bytes(job.notes)))
+        request = TxnRequest(compare=[_unchanged(job.item), _missing(claim)], success=writes, failure=[_get(claim)])
+        return RequestOp(request_txn=request)
 
-    def free(self, jobs: Sequence[KeyValue], taken: Iterable[KeyValue]) -> list[KeyValue]:
-        """Return the jobs that no worker has claimed."""
-        claimed = {claim.key[len(self.taken) :] for claim in taken}
-        return [job for job in jobs if job.key[len(self.jobs) :] not in claimed]
+    def undo_claim(self, job: StoredJob, token: bytes) -> RequestOp:
+        """Return the job of a `claim` that might have succeeded. Its lease might have been revoked in the meantime."""
+        claim, version = self.taken + job.key, job.item.version + 1
+        notes = replace(job.ended(), version=version, earlier=job.notes.earlier - 1)
+        writes = [_delete(claim), _put(self.notes + job.key, bytes(notes))]
+        if_revoked = RequestOp(request_txn=TxnRequest(compare=[_missing(claim)], success=writes))
+        is_ours = Compare(key=claim, target=Compare.VALUE, value=token)
+        undo = RequestOp(request_txn=TxnRequest(compare=[is_ours], success=writes, failure=[if_revoked]))
+        is_next = Compare(key=job.item.key, target=Compare.VERSION, version=version)
+        is_same = requests.created_at(job.item.key, job.item.create_revision)
+        return RequestOp(request_txn=TxnRequest(compare=[is_next, is_same], success=[undo]))
 
-    def frees_job(self, events: Iterable[WatchEvent]) -> bool:
-        """Return whether some changes have added a job, or have returned an unfinished job to the queue."""
-        released, finished = set(), set()
-        for event in events:
-            if event.key.startswith(self.taken) and event.kind == "delete":
-                released.add(event.key[len(self.taken) :])
-            elif event.key.startswith(self.jobs) and event.kind == "delete":
-                finished.add(event.key[len(self.jobs) :])
-            elif event.key.startswith(self.jobs) and event.item.version == 1:
-                return True
-        return bool(released - finished)
-
-    def claim(self, job: KeyValue, lease: int, worker: bytes) -> rpc_pb2.TxnRequest:
-        """Create a transaction that takes a free job. It is safe to repeat, because `claimed` recognizes a claim that
-        an earlier copy has created.
+    def finish(self, job: StoredJob, claim: QueueEntry | None, writes: Sequence[TxnOperation]) -> TxnBuilder:
+        """Delete a job and apply `writes` if `claim` still exists, and otherwise read the job's claim. Without `claim`,
+        the condition is that no worker has claimed the job since.
         """
-        claim = self.taken + job.key[len(self.jobs) :]
-        count = rpc_pb2.PutRequest(key=job.key, ignore_value=True)
-        take = rpc_pb2.PutRequest(key=claim, value=worker, lease=lease)
-        read = [_range(rpc_pb2.RangeRequest(key=key)) for key in (job.key, claim)]
-        return rpc_pb2.TxnRequest(
-            compare=[_unchanged(job), requests.created_at(claim, 0)],
-            success=[rpc_pb2.RequestOp(request_put=put) for put in (count, take)] + read,
-            failure=read,
+        builder, taken = TxnBuilder().then(*writes), self.taken + job.key
+        request = builder.request
+        request.compare.extend([_unchanged(job.item), _missing(taken)] if claim is None else _held(claim))
+        for deletion in self._free_id(job.key):
+            # A follow-up job can take over the ID, but a transaction cannot both delete and put its key.
+            is_free = _missing(deletion.request_delete_range.key)
+            follow_up = next((one.request_txn for one in request.success if is_free in one.request_txn.compare), None)
+            if follow_up is None:
+                request.success.append(deletion)
+            else:
+                follow_up.ClearField("compare")
+        request.success.extend([_delete(job.item.key), _delete(taken)])
+        if job.notes is not NO_NOTES:
+            request.success.append(_delete(self.notes + job.key))
+        request.failure.append(_get(taken))
+        return builder
+
+    def release(self, job: StoredJob, notes: Notes) -> TxnRequest:
+        """Delete the claim on a job, unless another worker has claimed the job since."""
+        writes = [_delete(self.taken + job.key), _put(self.notes + job.key, bytes(notes))]
+        return TxnRequest(compare=[_unchanged(job.item)], success=writes)
+
+    def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, lease: int) -> TxnRequest:
+        """Release a job when `lease` expires."""
+        attach = RequestOp(request_put=PutRequest(key=claim.key, lease=lease))
+        return TxnRequest(compare=_held(claim), success=[attach, _put(self.notes + job.key, bytes(notes))])
+
+    def postpone(self, job: StoredJob, notes: Notes) -> TxnRequest:
+        """Move a job to the delayed jobs until `notes.due_ns`, unless another worker has claimed it since."""
+        puts = self._delay(job.key, job.item.value, _moved(job, notes))
+        return TxnRequest(compare=[_unchanged(job.item)], success=[*self._remove(job.key), *puts])
+
+    def set_aside(self, job: StoredJob, notes: Notes) -> TxnRequest:
+        """Move a job to the failed jobs, unless another worker has claimed it since. The last operation writes the
+        notes, or else reads them.
+        """
+        job_id, stored = id_of(job.key), bytes(replace(_moved(job, notes), key=job.key.decode()))
+        puts = [_put(self.failed + job_id, job.item.value), _put(self.failed_notes + job_id, stored)]
+        return TxnRequest(
+            compare=[_unchanged(job.item)],
+            success=[*self._remove(job.key), *self._free_id(job.key), *puts],
+            failure=[_get(self.failed_notes + job_id)],
         )
 
-    def claimed(self, done: TxnResult, lease: int, worker: bytes) -> Claimed | None:
-        """Return the job that a transaction of `claim` has taken; None if another worker has taken the job."""
-        job, claim = (found.first for found in done.responses[-2:] if isinstance(found, RangeResult))
-        if job is None or claim is None or (claim.lease, claim.value) != (lease, worker):
-            return None
-        return Claimed(job, QueueEntry(claim.key, claim.create_revision, lease, done.revision))
+    def _remove(self, key: bytes) -> list[RequestOp]:
+        return [_delete(area + key) for area in (self.jobs, self.taken, self.notes)]
 
-    def finish(self, job: Claimed) -> TxnBuilder:
-        """Create a transaction that deletes a job if this worker still has it, and otherwise reads the claim."""
-        deletes = (TxnOperation(_delete(key)) for key in (job.item.key, job.claim.key))
-        return TxnBuilder().when(job.claim.is_held).then(*deletes).otherwise(OPERATIONS.get(job.claim.key))
+    def _free_id(self, key: bytes) -> list[RequestOp]:
+        return [] if (own_id := id_of(key)) == key else [_delete(self.ids + own_id)]
 
-    def set_aside(self, job: KeyValue) -> rpc_pb2.TxnRequest:
-        """Create a transaction that moves a job to the failed jobs, and deletes its claim. Both branches end by reading
-        the failed job, so a repeated transaction returns the same result.
-        """
-        job_id = job.key[len(self.jobs) :]
-        put = rpc_pb2.PutRequest(key=self.failed + job_id, value=job.value)
-        read = _range(rpc_pb2.RangeRequest(key=put.key))
-        return rpc_pb2.TxnRequest(
-            compare=[_unchanged(job)],
-            success=[_delete(job.key), _delete(self.taken + job_id), rpc_pb2.RequestOp(request_put=put), read],
-            failure=[read],
-        )
+    def _delay(self, key: bytes, value: bytes, notes: Notes) -> list[RequestOp]:
+        return [
+            _put(self.delayed + key, b"%b\n%b" % (bytes(notes), value)),
+            _put(self._due_key(notes.due_ns, key), b""),
+        ]
 
-    def retry(self, job_id: str, failed: KeyValue) -> rpc_pb2.TxnRequest:
-        """Create a transaction that moves a failed job back to the jobs that wait for a worker."""
-        put = rpc_pb2.RequestOp(request_put=self.add(job_id, failed.value))
-        return rpc_pb2.TxnRequest(compare=[_unchanged(failed)], success=[_delete(failed.key), put])
-
-    def postpone(self, job: Claimed, lease: int) -> rpc_pb2.TxnRequest:
-        """Create a transaction that returns a job to the queue when `lease` expires."""
-        held = job.claim.is_held
-        put = rpc_pb2.PutRequest(key=job.claim.key, lease=lease)
-        return rpc_pb2.TxnRequest(compare=[held.compare, *held.others], success=[rpc_pb2.RequestOp(request_put=put)])
+    def _due_key(self, due_ns: int, key: bytes) -> bytes:
+        return b"%b%016x/%b" % (self.due, due_ns, key)
 
 
-def new_job_id() -> str:
-    """Return an ID for a new job. IDs begin with the time at which they were created, so later IDs are greater."""
-    return f"{time.time_ns():016x}-{secrets.token_hex(4)}"
+def new_key(own_id: str | None, due_ns: int) -> bytes:
+    """Return the KEY of a new job. A delayed job gets its place in the queue by its due time.
+
+    Raises:
+        ConfigError: `own_id` is not allowed.
+    """
+    at = due_ns or time.time_ns()
+    if own_id is None:
+        return b"%016x-%08x" % (at, secrets.randbits(32))
+    if not (isinstance(own_id, str) and own_id.isprintable() and 0 < len(own_id.encode()) <= ID_BYTES_MAX):
+        raise ConfigError(f"id is {own_id!r}; it must be printable text of 1 to {ID_BYTES_MAX} bytes")
+    return b"%016x=%b" % (at, own_id.encode())
 
 
-def _unchanged(job: KeyValue) -> rpc_pb2.Compare:
-    return rpc_pb2.Compare(key=job.key, target=rpc_pb2.Compare.MOD, mod_revision=job.mod_revision)
+def id_of(key: bytes) -> bytes:
+    """Return the ID of the job with this KEY."""
+    return own[1] if (own := _OWN_ID.fullmatch(key)) else key
 
 
-def _range(request: rpc_pb2.RangeRequest) -> rpc_pb2.RequestOp:
-    return rpc_pb2.RequestOp(request_range=request)
+def key_beyond(first: bytes, last: bytes, times: int) -> bytes | None:
+    """Return the KEY that lies `times` their distance after two KEYs; None if they do not begin with a time."""
+    if not (_TIME.match(first) and _TIME.match(last)):
+        return None
+    begin, end = int(first[:16], 16), int(last[:16], 16)
+    return b"%016x" % min(end + times * (end - begin) + 1, 2**64 - 1)
 
 
-def _delete(key: bytes) -> rpc_pb2.RequestOp:
-    return rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=key))
+def split_delayed(item: KeyValue) -> tuple[Notes, bytes]:
+    """Return the notes and the value of a delayed job."""
+    notes, _, value = item.value.partition(b"\n")
+    return Notes.parse(notes), value
+
+
+def notes_in(item: KeyValue | None) -> Notes:
+    return NO_NOTES if item is None else Notes.parse(item.value)
+
+
+def by_key(area: bytes, items: Sequence[KeyValue]) -> dict[bytes, KeyValue]:
+    """Return items by the part of their keys that follows the prefix `area`."""
+    size = len(area)
+    return {item.key[size:]: item for item in items}
+
+
+def ranges_in(done: TxnResult) -> list[RangeResult]:
+    return [found for found in done.responses if isinstance(found, RangeResult)]
+
+
+def _get(key: bytes) -> RequestOp:
+    return RequestOp(request_range=RangeRequest(key=key))
+
+
+def _moved(job: StoredJob, notes: Notes) -> Notes:
+    """Add the claims that the job's key has counted to the notes, because this key is about to be deleted."""
+    return replace(notes, earlier=notes.earlier + job.item.version - 1, version=1)
+
+
+def _held(claim: QueueEntry) -> list[Compare]:
+    return [requests.created_at(claim.key, claim.revision), requests.attached_to(claim.key, claim.lease)]
+
+
+def _unchanged(item: KeyValue) -> Compare:
+    return Compare(key=item.key, target=Compare.MOD, mod_revision=item.mod_revision)
+
+
+def _missing(key: bytes) -> Compare:
+    return requests.created_at(key, 0)
+
+
+def _put(key: bytes, value: bytes) -> RequestOp:
+    return RequestOp(request_put=PutRequest(key=key, value=value))
+
+
+def _delete(key: bytes) -> RequestOp:
+    return RequestOp(request_delete_range=DeleteRangeRequest(key=key))

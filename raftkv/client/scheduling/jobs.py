@@ -1,32 +1,30 @@
-"""Job queues: each job is done by one worker, and returns to the queue if the worker dies."""
+"""The jobs that a worker gets from a queue, for threads and for asyncio."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+import time
+from collections.abc import Callable, Coroutine
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Self
 
-from raftkv.client import calls
-from raftkv.client.calls import Key, Value
 from raftkv.client.cancelling import is_cancelled
-from raftkv.client.coordination.leasing import AsyncLease, AsyncLost, checked_ttl, checked_wait, not_in_time
+from raftkv.client.coordination.key_queue import QueueEntry
+from raftkv.client.coordination.leasing import AsyncLost
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.loop_tasks import to_its_end
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
-from raftkv.client.scheduling.job_store import Claimed, JobStore, new_job_id
+from raftkv.client.scheduling.attempts import Duration, is_orderly, log, retried_while_busy, seconds_of
+from raftkv.client.scheduling.claims import Claim
+from raftkv.client.scheduling.job_store import JobStore, ranges_in
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient
-from raftkv.client.threads.forwarding import blocking, described_by, finished
+from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.forwarding import blocking, finished
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnOperation
-from raftkv.client.values import KeyValue, RangeResult
-from raftkv.errors import LeaseLost, NotFound, RequestError
-from raftkv.pb import rpc_pb2
-
-FOR_EVER_S: Final = 1e6
+from raftkv.errors import ConfigError, LeaseLost, RequestError
 
 
 class TakenJob:
@@ -34,20 +32,21 @@ class TakenJob:
 
     Attributes:
         id: the ID of the job, which is the same for every attempt. Send this ID to other systems as an idempotency key.
-        attempt: number of this attempt, from 1. The count begins again when the job gets new attempts.
+        attempt: number of this attempt, from 1. Attempts that ended with an orderly stop are included, although they do
+            not count towards the limit.
+        is_last_attempt: whether the job is given up if this attempt fails.
         item: key and value of the job.
     """
 
-    def __init__(self, client: SendingClient, store: JobStore, worker: Worker, job: Claimed, lease: AsyncLease) -> None:
-        self.id = store.id_of(job.item)
-        self.attempt = job.item.version - 1
-        self.item = job.item
+    def __init__(self, client: SendingClient, store: JobStore, worker: Worker, claim: Claim) -> None:
+        self.id = claim.job.id
+        self.attempt = claim.job.attempts
+        self.is_last_attempt = claim.is_last
+        self.item = claim.job.item
         self._client = client
         self._store = store
         self._worker = worker
-        self._job = job
-        self._lease = lease
-        self._is_over = False
+        self._claim = claim
         self._entered_by = os.getpid()
         """The process that has entered the `with` block. A child forked within the block must not end the job."""
 
@@ -68,85 +67,88 @@ class TakenJob:
     @property
     def fence(self) -> Condition:
         """A condition for transactions that holds while this worker has the job."""
-        return self._job.claim.is_held
+        return self._claim.entry.is_held
 
     @property
     def fencing_token(self) -> int:
         """A number that increases with each attempt, so that other systems can reject an earlier worker."""
-        return self._job.claim.revision
+        return self._claim.entry.revision
 
     def require(self) -> None:
-        """Raise an error if the worker's lease is lost, or belongs to the parent of this process. No request is sent.
+        """Raise an error if `lost` is set, or the job belongs to the parent of this process. No request is sent.
 
         Raises:
             LeaseLost: this worker does not have the job any more.
         """
-        self._lease.require()
+        self._claim.require()
 
     async def _finish(self, writes: tuple[TxnOperation, ...], timeout: float | None) -> None:
         """See `AsyncJob.done`."""
-        sender, txn = self._client.sender, self._store.finish(self._job).then(*writes)
+        claim = self._claim
+        if claim.is_ended:
+            why = "has exceeded its time limit" if claim.is_timed_out else "was already finished or returned"
+            raise LeaseLost(f"{self!r} {why}: nothing was written")
+        claim.is_ending = True
+        try:
+            is_done = await self._commit(claim.entry, writes, timeout)
+            if not is_done and claim.bid.lease.validity.is_lost:
+                # The job has blocked the renewals, for example by holding the interpreter lock. If no other worker has
+                # begun the job since, repeating it would gain nothing.
+                is_done = await self._commit(None, writes, timeout)
+            claim.is_ended |= is_done
+        finally:
+            claim.is_ending = claim.is_ended
+        if not is_done:
+            claim.mark_deleted()
+            raise LeaseLost(f"{self!r} no longer belongs to this worker: nothing was written")
+        self._worker.finished_at.append(time.monotonic())
+
+    async def _commit(self, entry: QueueEntry | None, writes: tuple[TxnOperation, ...], timeout: float | None) -> bool:
+        """Send the transaction of `JobStore.finish`. Returns False if its condition does not hold."""
+        sender, txn = self._client.sender, self._store.finish(self._claim.job, entry, writes)
         result = await retried_while_busy(
             lambda: commit(sender, txn, timeout), timeout=sender.seconds(timeout), sender=sender, is_repeatable=False
         )
-        if not result.succeeded:
-            (found,) = result.responses
-            if isinstance(found, RangeResult) and found.first is not None and self._job.claim.is_same(found.first):
-                raise too_small(self)
-            raise LeaseLost(f"{self!r} no longer belongs to this worker: nothing was written")
-        self._is_over = True
+        if not result.succeeded and entry is not None and any(map(entry.is_same, ranges_in(result)[0].items)):
+            raise too_small(self)
+        return result.succeeded
 
     async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: float | None = None) -> None:
-        """Run `work`, which returns the job to the queue. After the timeout, it continues in the background."""
-        self._is_over = True
-        sender = self._client.sender
+        """Run `work`, which ends the attempt, unless it has ended. After the timeout, it continues in the background."""
+        claim, sender = self._claim, self._client.sender
         seconds = sender.seconds(timeout)
-        await sender.run(lambda _: to_its_end(sender.home, work, patience_s=seconds))
-
-    async def _put_back(self, reason: str) -> None:
-        """See `AsyncJob.fail`."""
-        if self.attempt >= ATTEMPTS_MAX:
-            await self._worker.set_aside(self.item, reason)
-            return
-        expiry = self._client.sender.expiry
-        while True:
-            lease = await retried_while_busy(lambda: expiry.take(2 ** (self.attempt - 1), timeout=FOR_EVER_S))
-            try:
-                await self._worker.transact(self._store.postpone(self._job, lease))
-                return
-            except NotFound as error:
-                if not expiry.forget(error):
-                    raise
+        if not claim.is_ended:
+            claim.is_ending, claim.is_ended = not claim.is_over, True
+            await sender.run(lambda _: to_its_end(sender.home, work, patience_s=seconds))
 
     async def _end(self, error: BaseException | None) -> bool:
         """End a `with` block: complete the job, or return it to the queue after an exception. Returns True if the
         exception was logged and must not propagate.
         """
+        claim = self._claim
         if os.getpid() != self._entered_by:
             return False
-        if error is None and not self._is_over:
+        if error is None and not claim.is_ended:
             try:
                 await self._finish((), None)
             except RequestError as failure:
                 error = failure
-        if error is None or self._is_over:
+        if error is None:
             return False
         # A CancelledError in a worker that was not cancelled comes from a task that the block has awaited. It counts as
         # a failure of the job. Otherwise, this job would silently end every worker that takes it.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
-            log.error("%r has failed", self, exc_info=error)
-            await self._return(partial(self._put_back, repr(error)))
+            log.error("%r has failed%s", self, " after its end" if claim.is_ended else "", exc_info=error)
+            await self._return(partial(claim.fail, error))
             return True
-        if is_orderly(error):
-            await self._return(partial(self._worker.give_back, self._job))
-        elif self.attempt >= ATTEMPTS_MAX:
-            await self._return(partial(self._worker.set_aside, self.item, repr(error)))
-        else:
-            await self._return(partial(self._worker.release, self._job))
+        await self._return(claim.give_back if is_orderly(error) else partial(claim.fail, error, pause_s=0))
         return False
 
+    __reduce__ = stays_here
+
     def __repr__(self) -> str:
-        return f"<raftkv job {self.id} of {self._store.name!r}, attempt {self.attempt} of {ATTEMPTS_MAX}>"
+        last = self._claim.bid.rules.attempts + self._claim.job.notes.excused
+        return f"<raftkv job {self.id} of {self._store.name!r}, attempt {self.attempt} of {last}>"
 
 
 class AsyncJob(TakenJob):
@@ -156,15 +158,17 @@ class AsyncJob(TakenJob):
             await send(job.json())
 
     An exception in the block is logged, and not raised again. If the task is cancelled within the `with` block, another
-    worker can take the job at once.
+    worker can take the job at once. At the queue's time limit, the block is cancelled.
 
     Attributes:
-        lost: an event that is set when the worker's lease is lost. Another worker can then take the job.
+        lost: an event that is set when the worker's lease is lost, the job is deleted, or its time limit has passed.
     """
 
     def __init__(self, *job: Any) -> None:
         super().__init__(*job)
-        self.lost = AsyncLost(lambda: self._lease.validity)
+        claim = self._claim
+        self.lost = AsyncLost(lambda: claim)
+        self._limit: asyncio.Timeout | None = None
 
     async def done(self, *writes: TxnOperation, timeout: float | None = None) -> None:
         """Remove the job from the queue, and apply writes in the same transaction.
@@ -180,21 +184,45 @@ class AsyncJob(TakenJob):
         """
         await self._finish(writes, timeout)
 
-    async def fail(self, *, timeout: float | None = None) -> None:
-        """Return the job to the queue after a pause of 1, 2, 4 or 8 seconds, depending on the number of the attempt.
-        After the fifth attempt, move the job to the failed jobs instead.
+    async def fail(
+        self,
+        error: BaseException | str | None = None,
+        *,
+        pause: Duration | None = None,
+        retry: bool = True,
+        timeout: float | None = None,
+    ) -> None:
+        """End this attempt as failed. The job returns to the queue after a pause, or moves to the failed jobs if this
+        was its last attempt.
 
-        If no server responds within the timeout, the client repeats the request in the background.
+        Args:
+            error: the reason, which is stored with the job.
+            pause: seconds or a `timedelta`, instead of the queue's `pauses`.
+            retry: if False, the job moves to the failed jobs at once.
+            timeout: seconds after which the client continues to send the request in the background.
         """
-        await self._return(partial(self._put_back, "the worker called fail()"), timeout)
+        if not isinstance(error, BaseException | str | None):
+            raise ConfigError(f"error is {error!r}; it must be an exception or a text")
+        pause_s = None if pause is None else seconds_of("pause", pause)
+        reason = "the worker called fail()" if error is None else error
+        await self._return(partial(self._claim.fail, reason, pause_s=pause_s, retry=retry), timeout)
 
     async def __aenter__(self) -> Self:
         self._entered_by = os.getpid()
+        if (left_s := self._claim.time_left_s) is not None:
+            self._limit = await asyncio.timeout(left_s).__aenter__()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
+        limit, self._limit = self._limit, None
+        if limit is not None:
+            try:
+                await limit.__aexit__(kind, error, trace)
+            except TimeoutError:
+                await self._return(self._claim.time_out)
+                return True
         return await self._end(error)
 
 
@@ -208,12 +236,13 @@ class Job(TakenJob):
     another worker can take the job at once.
 
     Attributes:
-        lost: an event that is set when the worker's lease is lost. Another worker can then take the job.
+        lost: an event that is set when the worker's lease is lost, the job is deleted, or its time limit has passed.
     """
 
     def __init__(self, *job: Any) -> None:
         super().__init__(*job)
-        self.lost = LeaseLostEvent(lambda: self._lease.validity)
+        claim = self._claim
+        self.lost = LeaseLostEvent(lambda: claim)
 
     done = blocking(AsyncJob.done)
     fail = blocking(AsyncJob.fail)
@@ -226,101 +255,3 @@ class Job(TakenJob):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
         return finished(self._end(error))
-
-
-class Jobs:
-    """The base class of job queues for threads and for asyncio."""
-
-    def __init__(self, client: SendingClient, name: Key, ttl: int) -> None:
-        self._client = client
-        self._store = JobStore(name)
-        self._worker = Worker(client.sender.home, self._store, checked_ttl(ttl), timeout=client.sender.timeout)
-
-    def adding(self, value: Value) -> TxnOperation:
-        """Return an operation that adds a job as part of a transaction."""
-        return TxnOperation(rpc_pb2.RequestOp(request_put=self._store.add(new_job_id(), value)))
-
-    async def _take(self, timeout: float | None) -> tuple[Any, ...]:
-        """Take a job; see `AsyncJobQueue.get`."""
-        limit = checked_wait(timeout)
-
-        async def take(_: object) -> tuple[Claimed, AsyncLease]:
-            scope = asyncio.timeout(limit)
-            try:
-                async with scope:
-                    return await self._worker.take(scope)
-            except TimeoutError:
-                if not scope.expired():
-                    raise
-            raise not_in_time(f"no job in {self._store.name!r}", limit)
-
-        return self._client, self._store, self._worker, *await self._client.sender.run(take, is_repeatable=True)
-
-    def __repr__(self) -> str:
-        return f"<raftkv queue {self._store.name!r}>"
-
-
-class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
-    """A queue of jobs. Create it with `AsyncClient.queue`."""
-
-    async def put(self, value: Value, *, timeout: float | None = None) -> str:
-        """Add a job, and return its ID. When `put` returns, the job is on the disks of a quorum.
-
-        Args:
-            value: as for `AsyncClient.put`.
-            timeout: seconds.
-        """
-        job_id = new_job_id()
-        request = self._store.add(job_id, value)
-        await self._client.sender.send(calls.put(request.key, request.value), timeout)
-        return job_id
-
-    async def get(self, *, timeout: float | None = None) -> AsyncJob:
-        """Wait for a job, and take it. While this process lives and renews its lease, no other worker can take the same
-        job.
-
-        Args:
-            timeout: seconds; None: no limit.
-
-        Raises:
-            DeadlineExceeded: there was no job in time.
-        """
-        return AsyncJob(*await self._take(timeout))
-
-    async def count(self, *, timeout: float | None = None) -> int:
-        """Return the number of unfinished jobs, without the failed jobs."""
-        count = calls.count(None, None, prefix=self._store.jobs, revision=0, serializable=False)
-        return await self._client.sender.send(count, timeout)
-
-    async def failed(self, *, timeout: float | None = None) -> dict[str, KeyValue]:
-        """Return the jobs that have failed five times, by their IDs."""
-        request = calls.range_request(prefix=self._store.failed)
-        found = await self._client.sender.send(calls.range_page(request), timeout)
-        return {item.key[len(self._store.failed) :].decode(): item for item in found.items}
-
-    async def retry(self, job_id: str, *, timeout: float | None = None) -> bool:
-        """Return a failed job to the queue, with five more attempts. Returns False if no failed job has this ID."""
-        failed = await self._client.sender.send(calls.get(self._store.failed + job_id.encode()), timeout)
-        if failed is None:
-            return False
-        result = await self._client.sender.send(calls.txn(self._store.retry(job_id, failed)), timeout)
-        return result.succeeded
-
-    async def __anext__(self) -> AsyncJob:
-        return await self.get()
-
-
-class JobQueue(Jobs, Iterator[Job]):
-    """A queue of jobs. Create it with `Client.queue`."""
-
-    put = blocking(AsyncJobQueue.put)
-    count = blocking(AsyncJobQueue.count)
-    failed = blocking(AsyncJobQueue.failed)
-    retry = blocking(AsyncJobQueue.retry)
-
-    @described_by(AsyncJobQueue.get)
-    def get(self, *, timeout: float | None = None) -> Job:
-        return Job(*finished(self._take(timeout)))
-
-    def __next__(self) -> Job:
-        return self.get()

@@ -1,146 +1,107 @@
-"""Takes jobs from a queue, on the client's event loop. A taken job has a *claim*: a key on the worker's lease."""
+"""Takes jobs from a queue for the threads and tasks of one client.
+
+    get() ─► Worker ─┐                  ┌─ JobSearch: which jobs are free?
+    get() ─► Worker ─┼─► Dispatcher ────┤
+    get() ─► Worker ─┘                  └─ one transaction claims a job for every waiting call
+
+Each queue object has a `Worker`, with its own lease and rules. All workers of a client for the same queue share a
+`Dispatcher`, so they never compete for a job.
+
+A worker that finishes short jobs also claims its next jobs in advance. If such a job does not begin within `HOLD_S`, it
+is returned without using up an attempt. If the process dies, it does use up one, so only first attempts are claimed in
+advance, and only if two more are allowed.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
-import random
 import secrets
 import time
+from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable
-from operator import index
-from typing import Final, TypeVar
+from dataclasses import dataclass, replace
+from typing import Final
 
 from raftkv.client import calls
-from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.operation import Operation
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, log, retried_while_busy
-from raftkv.client.scheduling.job_store import PAGE, Claimed, JobStore
+from raftkv.client.scheduling.attempts import AttemptRules, log, retried_while_busy
+from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
+from raftkv.client.scheduling.job_search import JobSearch
+from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
 from raftkv.client.scheduling.leading import this_process
-from raftkv.client.sending import take_error
-from raftkv.client.values import KeyValue, RangeResult, TxnResult
-from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, LeaseLost, NotFound, RequestError, Unavailable
-from raftkv.pb import key_queue_requests as requests
+from raftkv.client.sending import Sender, take_error
+from raftkv.client.transport.engine import Engine
+from raftkv.client.values import KeyValue, PutResult, RangeResult, TxnResult
+from raftkv.errors import Cancelled, DeadlineExceeded, NotFound, Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.pb import rpc_pb2
 
-T = TypeVar("T")
-
-RENEWAL_ATTEMPT: Final = 3
-"""A job that a worker gives back in this or a later attempt gets all its attempts again; see `Worker.give_back`."""
-
-SPREAD: Final = 4
-"""With n other workers, the next job is chosen at random from the first `SPREAD` * n + 1 free ones."""
-RIVALS: Final = 16
-RIVALS_S: Final = 1.0
-"""After losing a job to another worker, a worker assumes for this long that there are at least `RIVALS` others."""
-TRIES: Final = 3
-"""Number of jobs that a worker tries to take before it reads the list of jobs again."""
+BATCH_MAX: Final = 64
+"""Maximum number of jobs that one transaction claims. Servers allow 128 operations by default."""
+UNDO_MAX: Final = 120
+"""Maximum number of unused claims that the last transaction of a client returns. Others use up an attempt."""
+BATCH_BYTES: Final = 256 * 1024
+AHEAD_MAX: Final = 32
+AHEAD_S: Final = 0.25
+"""A worker claims as many jobs in advance as it has finished within this time."""
+AHEAD_SHARE: Final = 4
+"""At most one in this many free jobs is claimed in advance, so that other workers are not left idle."""
+HOLD_S: Final = 1.0
+ALONE_ATTEMPTS: Final = 2
+"""After its worker has died, a job makes this many last attempts alone, because it might kill its process."""
+ALONE_S: Final = 300.0
+"""A job that has run for this long neither delays a job that must be alone, nor is it left alone any longer."""
+TICK_S: Final = 0.1
+"""Interval at which claims are checked. Only jobs that run for longer get a watch of their claim."""
 
 
 class Worker:
-    """Takes jobs for one queue object. They return to the queue if this worker is garbage-collected or its process
-    dies.
-    """
+    """The lease and the claims of one queue object. Its jobs return to the queue if it is garbage-collected."""
 
-    def __init__(self, home: EngineProvider, store: JobStore, ttl: int, *, timeout: float) -> None:
-        self._home = home
-        self._store = store
+    def __init__(self, sender: Sender, rules: AttemptRules, ttl: int) -> None:
+        self.rules = rules
+        self.ready: deque[Claim] = deque()
+        """Claims whose jobs have not begun. Any thread can take one."""
+        self.finished_at: deque[float] = deque(maxlen=AHEAD_MAX)
+        self.is_stopped = False
+        self._home = sender.home
+        self._timeout = sender.timeout
         self._ttl = ttl
-        self._timeout = timeout
         self._granting: asyncio.Future[AsyncLease] | None = None
-        self._near: bytes | None = None
-        """Key at which the next search for jobs stops at first: the end of the last page that had free jobs. A short
-        range is cheaper, because servers count all keys in a requested range.
-        """
-        self._next: deque[KeyValue] = deque()
-        """Jobs that were free at the last read. They are taken in order, until another worker takes one of them."""
-        self._interrupted: dict[bytes, tuple[KeyValue, bytes]] = {}
-        """Claims whose result is unknown because a fork interrupted them. Maps a job's key to the job and the claim's
-        value.
-        """
-        self._lost_at = -RIVALS_S
-        """The last time at which this worker tried to take a job, but another worker was faster."""
 
     def __del__(self) -> None:
         if (lease := self._granted()) is not None:
             lease.let_expire()
 
-    async def take(self, limit: asyncio.Timeout) -> tuple[Claimed, AsyncLease]:
-        """Wait for a job within `limit`, and take it. `limit` is extended while a claim is in flight, because even an
-        abandoned claim uses up one of the job's attempts.
-        """
-        while True:
-            revision, jobs = await self._find()
-            for job in jobs:
-                if job.version > ATTEMPTS_MAX:
-                    await self._set_aside_abandoned(job)
-                    continue
-                # If a server fails, the next read of the queue waits until a server responds.
-                with contextlib.suppress(LeaseLost, Unavailable, DeadlineExceeded):
-                    lease = await self._lease()
-                    until = limit.when()
-                    if until is not None:
-                        limit.reschedule(max(until, asyncio.get_running_loop().time() + self._timeout))
-                    try:
-                        claimed = await self._claim(job, lease)
-                    finally:
-                        if not limit.expired():
-                            limit.reschedule(until)
-                    if claimed is not None:
-                        return claimed, lease
-                    self._next.clear()
-                    self._lost_at = time.monotonic()
-            if not jobs:
-                await self._wait_for_job(revision)
+    def begin_next(self) -> Claim | None:
+        """Begin a job that is already claimed, if there is one. Thread-safe."""
+        with contextlib.suppress(IndexError):
+            while (claim := self.ready.popleft()).is_over:
+                claim.is_ended = True
+            claim.began_at = time.monotonic()
+            return claim
+        return None
 
-    async def transact(self, request: rpc_pb2.TxnRequest) -> TxnResult:
-        """Apply a repeatable transaction, without a time limit while no server responds or the node is busy."""
-        return await self._send(lambda: calls.txn(request))
+    def wanted_ahead(self) -> int:
+        """Return the number of jobs to claim in advance."""
+        if self.is_stopped or self.rules.attempts <= ALONE_ATTEMPTS:
+            return 0
+        times = tuple(self.finished_at)
+        return max(0, len(times) - bisect_left(times, time.monotonic() - AHEAD_S) - 1)
 
-    async def release(self, job: Claimed) -> None:
-        """Delete the claim on a job, so that another worker can begin the next attempt at once."""
-        await self.transact(requests.leave(job.claim.key, job.claim.revision, lease=job.claim.lease))
+    def valid_lease(self) -> AsyncLease | None:
+        lease = self._granted()
+        return None if lease is None or lease.validity.is_over else lease
 
-    async def give_back(self, job: Claimed) -> None:
-        """Release a job that has not failed, and leave it at least three attempts.
-
-        The version of the job's key counts the attempts, and can only be reset by deleting and recreating the key. One
-        transaction cannot do both, so the job moves to the failed jobs and back. If the process is killed between the
-        two moves, the job stays among the failed jobs. It is therefore moved only when it has few attempts left.
-        """
-        if job.item.version - 1 < RENEWAL_ATTEMPT:
-            await self.release(job)
-        elif (failed := await self._move_to_failed(job.item)) is not None:
-            job_id = self._store.id_of(job.item)
-            try:
-                await self.transact(self._store.retry(job_id, failed))
-            except (RequestError, asyncio.CancelledError):
-                log.error("job %s of %r was interrupted, and might be among the failed jobs", job_id, self._store.name)
-                raise
-
-    async def set_aside(self, job: KeyValue, reason: str) -> None:
-        """Move a job to the failed jobs, unless another worker has taken or finished it in the meantime."""
-        if await self._move_to_failed(job) is not None:
-            log.error(
-                "job %s of %r was moved to the failed jobs after %d attempts: %s",
-                self._store.id_of(job),
-                self._store.name,
-                job.version - 1,
-                reason,
-            )
-
-    async def _move_to_failed(self, job: KeyValue) -> KeyValue | None:
-        """Return the key of the job among the failed jobs; None if the job is not there."""
-        found = (await self.transact(self._store.set_aside(job))).responses[-1]
-        assert isinstance(found, RangeResult), f"{found!r} is not the result of a read"
-        return found.first
-
-    async def _send(self, make: Callable[[], Operation[T]]) -> T:
-        return await retried_while_busy(lambda: repeated(self._home, make, math.inf))
+    async def renew_lease(self) -> None:
+        """Request a new lease."""
+        if self._granting is None or self._granting.done():
+            home, ttl, timeout = self._home, self._ttl, self._timeout
+            granting = retried_while_busy(lambda: AsyncLease(home, ttl, timeout=timeout, goes_with_client=True))
+            self._granting = asyncio.ensure_future(granting)
+            self._granting.add_done_callback(take_error)
+        await asyncio.shield(self._granting)
 
     def _granted(self) -> AsyncLease | None:
         granting = self._granting
@@ -148,92 +109,314 @@ class Worker:
             return None
         return granting.result()
 
-    async def _lease(self) -> AsyncLease:
-        """Return the lease of this worker, or a new lease if the old one was lost."""
-        lease = self._granted()
-        if lease is not None and not lease.validity.is_over:
-            return lease
-        if self._granting is None or self._granting.done():
-            self._granting = asyncio.ensure_future(self._new_lease())
-            self._granting.add_done_callback(take_error)
-        return await asyncio.shield(self._granting)
 
-    async def _new_lease(self) -> AsyncLease:
-        return await retried_while_busy(
-            lambda: AsyncLease(self._home, self._ttl, timeout=self._timeout, goes_with_client=True)
-        )
+@dataclass(slots=True, eq=False)
+class _Call:
+    """A call that waits for a job.
 
-    async def _find(self) -> tuple[int, list[KeyValue]]:
-        """Return the revision of a read, and some of the oldest jobs that were free at this revision."""
-        if self._interrupted:
-            return 0, [job for job, _ in self._interrupted.values()]
-        if self._next:
-            return 0, [self._next.popleft()]
-        revision, after, last = 0, self._store.jobs, self._near
-        while True:
-            done = await self.transact(self._store.page(after, last))
-            revision = revision or done.revision
-            jobs, taken = (found.items for found in done.responses if isinstance(found, RangeResult))
-            if free := self._store.free(jobs, taken):
-                self._near = last or jobs[-1].key
-                lease = self._granted()
-                others = sum(lease is None or claim.lease != lease.id for claim in taken)
-                # Other workers can finish a job so quickly that this worker never sees their claims. If another worker
-                # has recently taken a job first, assume that there are at least `RIVALS` other workers.
-                if time.monotonic() - self._lost_at < RIVALS_S:
-                    others = max(others, RIVALS)
-                if not others:
-                    self._next.extend(free[1:])
-                    return revision, free[:1]
-                # Choose at random, so that workers that read the queue at the same time do not all try to take the same
-                # jobs.
-                choice = free[: SPREAD * others + 1]
-                return revision, random.sample(choice, min(TRIES, len(choice)))
-            if len(jobs) == PAGE:
-                after = jobs[-1].key
-            elif last is not None:
-                after, last = last, None
-            else:
-                return revision, []
+    Attributes:
+        is_loop: whether the call is a step of `for job in queue`, which `stop` ends.
+        is_overdue: whether the call ends as soon as the claims in flight are answered.
+    """
 
-    async def _wait_for_job(self, revision: int) -> None:
-        """Wait until a job is added or returned to the queue after the given revision."""
-        with contextlib.suppress(Compacted):
-            async with watch_from(self._home, revision + 1, prefix=self._store.prefix) as events:
-                async for batch in events:
-                    if self._store.frees_job(batch):
-                        return
+    worker: Worker
+    result: asyncio.Future[Claim | None]
+    is_loop: bool
+    is_overdue: bool = False
 
-    async def _claim(self, job: KeyValue, lease: AsyncLease) -> Claimed | None:
-        """Take a job, and return it to the queue if the caller is cancelled. A request that a fork has interrupted is
-        repeated, because it might have succeeded.
-        """
-        new_claim = job, f"{this_process()} {secrets.token_hex(8)}".encode()
-        _, worker = self._interrupted.pop(job.key, new_claim)
-        claiming = asyncio.ensure_future(self.transact(self._store.claim(job, index(lease), worker)))
-        try:
-            done = await asyncio.shield(claiming)
-        except asyncio.CancelledError:
-            try:
-                self._home.usable().spawn(self._return(claiming, lease.id, worker))
-            except Cancelled:
-                self._interrupted[job.key] = job, worker
-            raise
-        except Cancelled:
-            self._interrupted[job.key] = job, worker
-            raise
-        except NotFound as error:  # The lease does not exist any more.
-            lease.revoke_soon(error.message)
+
+class Dispatcher:
+    """Claims the jobs of one queue for all workers of a client, on its event loop. It is a `LoopTask` while it has bids
+    or claims.
+    """
+
+    def __init__(self, sender: Sender, store: JobStore) -> None:
+        self._requests = QueueRequests(sender, store)
+        self._home = sender.home
+        self._timeout = sender.timeout
+        self._search = JobSearch(self._requests)
+        self._batch_size = 4
+        """Number of jobs to claim at once. It follows the size of their values, which the claims return."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._calls: dict[_Call, None] = {}
+        self._bids: list[Bid] = []
+        """Bids whose result is unknown. If a fork interrupts them, they are sent again."""
+        self._claims: dict[Claim, asyncio.Task[None] | None] = {}
+        """The claims, each with the task that guards or returns it."""
+        self._serving: asyncio.Task[None] | None = None
+        self._tending: asyncio.Task[None] | None = None
+
+    async def take(self, worker: Worker, timeout: float | None, *, is_loop: bool) -> Claim | None:
+        """Wait for a job, and begin it. Returns None after the timeout, or if the worker's loop was stopped."""
+        self._loop = loop = asyncio.get_running_loop()
+        if is_loop and worker.is_stopped:
             return None
-        return self._store.claimed(done, lease.id, worker)
+        if (claim := worker.begin_next()) is not None:
+            return claim
+        call = _Call(worker, loop.create_future(), is_loop)
+        timer = None if timeout is None else loop.call_later(timeout, self._dismiss, call)
+        self._calls[call] = None
+        try:
+            self._start_serving()
+            return await call.result
+        except asyncio.CancelledError:
+            result = call.result
+            if result.done() and not result.cancelled() and not result.exception() and (claim := result.result()):
+                self._take_back(claim)
+            raise
+        finally:
+            self._calls.pop(call, None)
+            if timer is not None:
+                timer.cancel()
+            if not self._calls and not self._bids and self._serving is not None:
+                self._serving.cancel()
+            del call  # The exception of its future refers to this frame, and would keep the worker alive.
 
-    async def _return(self, claiming: asyncio.Future[TxnResult], lease: int, worker: bytes) -> None:
-        with contextlib.suppress(RequestError):
-            claimed = self._store.claimed(await claiming, lease, worker)
-            if claimed is not None:
-                await self.give_back(claimed)
+    def _take_back(self, claim: Claim) -> None:
+        """Offer a job to the other calls, because its call was cancelled before it could return the job."""
+        if claim in self._claims:  # Otherwise, the client is closed.
+            if (guard := self._claims[claim]) is not None:
+                guard.cancel()
+            self._claims[claim] = claim.began_at = None
+            claim.bid.ready.appendleft(claim)
+            self._deliver()
+            with contextlib.suppress(Cancelled):  # After a fork, `use` is called anyway.
+                self._start_tending()
 
-    async def _set_aside_abandoned(self, job: KeyValue) -> None:
-        item = await self._send(lambda: calls.get(job.key))
-        if item is not None and item.mod_revision == job.mod_revision:
-            await self.set_aside(item, "the worker of the last attempt died or lost its lease")
+    def wake_stopped(self) -> None:
+        """End the loops of stopped workers. Can be called on any thread, and in a signal handler."""
+        if self._loop is not None:
+            with contextlib.suppress(RuntimeError):  # The event loop is closed, so no call waits.
+                self._loop.call_soon_threadsafe(self._dismiss_stopped)
+
+    def _dismiss_stopped(self) -> None:
+        for call in list(self._calls):
+            if call.is_loop and call.worker.is_stopped:
+                self._dismiss(call)
+
+    def _dismiss(self, call: _Call) -> None:
+        """End a call without a job. If a claim for it is in flight, first wait for the response."""
+        if call.result.done():
+            return
+        if not call.is_overdue and any(bid.ready is call.worker.ready for bid in self._bids):
+            call.is_overdue = True
+            call.result.get_loop().call_later(self._timeout, self._dismiss, call)
+        else:
+            call.result.set_result(None)
+
+    def _waiting(self) -> list[_Call]:
+        return [call for call in self._calls if not call.result.done()]
+
+    def _deliver(self) -> None:
+        for call in self._waiting():
+            if (claim := call.worker.begin_next()) is not None or call.is_overdue:
+                call.result.set_result(claim)
+
+    # Claiming jobs.
+
+    def _start_serving(self) -> None:
+        if self._serving is None or self._serving.get_loop().is_closed():
+            self._serving = self._home.usable().spawn(self._serve())
+            self._serving.add_done_callback(self._served)
+
+    def _served(self, task: asyncio.Task[None]) -> None:
+        """Start a new task for the calls that came too late for this one."""
+        self._serving = None
+        if not task.cancelled() and (bug := task.exception()) is not None:
+            self._fail_calls(bug)
+        elif self._waiting():
+            try:
+                self._start_serving()
+            except Cancelled as error:
+                self._fail_calls(error)
+
+    def _fail_calls(self, error: BaseException) -> None:
+        for call in self._waiting():
+            call.result.set_exception(error)
+
+    async def _serve(self) -> None:
+        try:
+            while self._bids or self._waiting():
+                if not self._bids:
+                    await self._prepare_bids()
+                if self._bids:
+                    await self._send_bids()
+                    self._deliver()
+        except RequestError as error:
+            self._fail_calls(error)
+        finally:
+            await self._search.stop_watching()
+
+    async def _prepare_bids(self) -> None:
+        """Take the next step towards bids: wait for free jobs, get leases, give up a job, or choose the jobs."""
+        if any(claim.bid.is_alone and _is_recent(claim) for claim in self._claims):
+            await asyncio.sleep(TICK_S)
+            return
+        await self._search.wait(len(self._seats()))
+        seats = self._seats()
+        if without_lease := {worker for worker, _ in seats if worker.valid_lease() is None}:
+            # If a server fails, the next attempt goes to another one.
+            with contextlib.suppress(Unavailable, DeadlineExceeded):
+                await asyncio.gather(*(worker.renew_lease() for worker in without_lease))
+            return
+        jobs = self._search.choose(len(seats)) if seats else []
+        bids: list[Bid] = []
+        for job, (worker, is_ahead) in zip(jobs, seats, strict=False):
+            left, lease = worker.rules.attempts - job.attempts_used, worker.valid_lease()
+            is_alone = job.notes.has_died and left <= ALONE_ATTEMPTS
+            if lease is None or (is_ahead and job.notes is not NO_NOTES) or (bids and (is_alone or left <= 0)):
+                break
+            if left <= 0:
+                await self._give_up(job)
+                return
+            if is_alone and any(map(_is_recent, self._claims)):
+                await asyncio.sleep(TICK_S)
+                return
+            bids.append(_bid(job, worker, lease, is_ahead=is_ahead, is_alone=is_alone))
+            if is_alone:
+                break
+        self._search.forget(bid.job for bid in bids)
+        self._bids = bids
+
+    def _seats(self) -> list[tuple[Worker, bool]]:
+        """Return a worker for each job to claim, and whether the job is claimed in advance."""
+        seats = [(call.worker, False) for call in self._waiting()[: self._batch_size]]
+        room = min(self._batch_size - len(seats), self._search.backlog // AHEAD_SHARE)
+        for worker in dict.fromkeys(worker for worker, _ in seats) if room else ():
+            count = min(room, worker.wanted_ahead())
+            seats += [(worker, True)] * count
+            room -= count
+        return seats
+
+    async def _give_up(self, job: StoredJob) -> None:
+        """Move a free job that has no attempts left to the failed jobs."""
+        item = await self._requests.get(job.item.key)
+        if item is not None and item.mod_revision == job.item.mod_revision:
+            notes = replace(job.notes, failed_ns=job.notes.failed_ns or time.time_ns(), due_ns=0)
+            await self._requests.set_aside(StoredJob(job.key, item, notes), notes)
+        self._search.forget([job])
+
+    async def _send_bids(self) -> None:
+        self._start_tending()
+        try:
+            claims = await self._claim(self._bids)
+        except RequestError as error:
+            if error.outcome is Outcome.NOT_APPLIED and not isinstance(error, Cancelled):
+                self._bids = []
+            raise
+        if len(claims) == len(self._bids):
+            self._search.won()
+        else:
+            self._search.lost()
+        self._bids = []
+        for claim in claims:
+            self._claims[claim] = None
+            claim.bid.ready.append(claim)
+        if claims:
+            largest = max(len(claim.job.item.value) for claim in claims)
+            self._batch_size = max(1, min(BATCH_MAX, BATCH_BYTES // (largest + 1)))
+        self._start_tending()
+
+    async def _claim(self, bids: list[Bid]) -> list[Claim]:
+        store, transact = self._requests.store, self._requests.transact
+        request = rpc_pb2.TxnRequest(success=[store.claim(bid.job, bid.lease.id, bid.token) for bid in bids])
+        try:
+            done = await transact(request)
+        except ResourceExhausted as error:
+            if error.outcome is Outcome.NOT_APPLIED:
+                raise
+            done = await transact(request)  # The response was too large. The second one contains only the claims.
+        except NotFound as error:  # A lease does not exist any more.
+            if len(bids) > 1:
+                return [claim for bid in bids for claim in await self._claim([bid])]
+            bids[0].lease.revoke_soon(error.message)
+            return []
+        claims = []
+        for bid, result in zip(bids, done.responses, strict=True):
+            assert isinstance(result, TxnResult), f"{result!r} is not the result of a transaction"
+            if (item := await self._claimed_item(bid, result)) is not None:
+                claims.append(Claim(self._requests, bid, item, item.mod_revision))
+        return claims
+
+    async def _claimed_item(self, bid: Bid, result: TxnResult) -> KeyValue | None:
+        """Return the key of a job after its claim; None if the bid has lost."""
+        match result.responses[0]:
+            case PutResult(previous=KeyValue() as old):
+                return KeyValue(old.key, old.value, old.create_revision, result.revision, old.version + 1)
+            case RangeResult(items=[claim]) if claim.value == bid.token:
+                item = await self._requests.get(bid.job.item.key)
+                return item if item is not None and item.mod_revision == claim.create_revision else None
+        return None
+
+    # Looking after claims.
+
+    def _start_tending(self) -> None:
+        if self._tending is None or self._tending.done():
+            self._home.add(self)
+
+    def use(self, engine: Engine) -> None:
+        if self._tending is None or self._tending.done() or self._tending.get_loop().is_closed():
+            self._tending = engine.spawn(self._tend(engine))
+
+    async def _tend(self, engine: Engine) -> None:
+        """Start a task for each claim that needs one. Ends when all claims have a task."""
+        for claim, task in self._claims.items():
+            if task is not None and (task.done() or task.get_loop().is_closed()):  # A fork has ended the task.
+                self._claims[claim] = None
+        with contextlib.suppress(Cancelled):
+            while self._bids or None in self._claims.values():
+                await asyncio.sleep(TICK_S)
+                if self._bids:
+                    self._start_serving()
+                now = time.monotonic()
+                for claim in [claim for claim, task in self._claims.items() if task is None]:
+                    if claim.is_ended and not claim.is_timed_out:
+                        del self._claims[claim]
+                    elif now > claim.taken_at + TICK_S and _needs_task(claim, now):
+                        self._claims[claim] = engine.spawn(self._see_through(claim))
+            self._rest_if_idle()
+
+    async def _see_through(self, claim: Claim) -> None:
+        try:
+            await (claim.give_back() if claim.began_at is None else claim.guard())
+        except Cancelled:
+            return  # The client is closed, or `use` starts this task again after a fork.
+        except RequestError as error:
+            log.warning("a request for job %s of %r has failed: %s", claim.job.id, self._requests.store.name, error)
+        self._claims.pop(claim, None)
+        self._rest_if_idle()
+
+    def _rest_if_idle(self) -> None:
+        if not self._claims and not self._bids:
+            self._home.discard(self)
+
+    def end_with_client(self) -> Operation[None] | None:
+        """Return the jobs that have not begun, so that they keep their attempts."""
+        unused = [claim.bid for claim in list(self._claims) if claim.began_at is None and claim.withdraw()]
+        undo = [self._requests.store.undo_claim(bid.job, bid.token) for bid in (*self._bids, *unused)]
+        self._bids, self._claims = [], {}
+        if not undo:
+            return None
+        request = calls.txn(rpc_pb2.TxnRequest(success=undo[:UNDO_MAX]))
+        return Operation(request.kind, request.request, lambda _: None)
+
+    def leave_to_parent(self) -> None:
+        self._bids, self._claims = [], {}
+
+
+def _bid(job: StoredJob, worker: Worker, lease: AsyncLease, *, is_ahead: bool, is_alone: bool) -> Bid:
+    process = this_process()
+    if job.attempts_used + 1 == worker.rules.attempts:
+        job = StoredJob(job.key, job.item, replace(job.notes, begun_by=process))
+    token = f"{process} {secrets.token_hex(8)}".encode()
+    return Bid(job, token, lease, worker.rules, worker.ready, HOLD_S if is_ahead else 0.0, is_alone)
+
+
+def _is_recent(claim: Claim) -> bool:
+    """Return whether the worker still has a job, and took it less than `ALONE_S` ago."""
+    return not claim.is_ended and not claim.is_over and time.monotonic() < claim.taken_at + ALONE_S
+
+
+def _needs_task(claim: Claim, now: float) -> bool:
+    """Return whether a job runs, or was withdrawn because it has not begun in time."""
+    return claim.began_at is not None or (now > claim.taken_at + claim.bid.hold_s and claim.withdraw())

@@ -2,21 +2,45 @@
 
 from __future__ import annotations
 
-from raftkv.client.scheduling.job_store import PAGE, JobStore
-from raftkv.pb import rpc_pb2
+import pytest
+
+from raftkv.client.scheduling.job_store import JobStore, Notes, Page
+from raftkv.client.values import KeyValue, RangeResult, TxnResult
+
+STORE = JobStore("mails")
 
 
-def test_a_page_of_jobs_contains_the_claims_of_all_its_jobs() -> None:
+def page_of(keys: list[bytes], start: bytes, limit: int) -> Page:
+    """Return the page that a server with these keys would answer."""
+    results = []
+    for read in (one.request_range for one in STORE.page(start, None, limit, 0).success):
+        found = [KeyValue(key, b"{}", 1, 1, 1) for key in sorted(keys) if read.key <= key < read.range_end]
+        results.append(RangeResult(1, tuple(found[: read.limit]), len(found), more=len(found) > read.limit))
+    return STORE.parse_page(TxnResult(True, 1, tuple(results)))
+
+
+def test_a_page_contains_the_claims_of_all_its_jobs() -> None:
     """If one claim is missing, workers try to take the same job for ever, and never reach the jobs after it."""
-    store = JobStore("mails")
-    ids = [b"%04x" % number for number in range(2 * PAGE)]
+    keys = [area + name for area in (STORE.jobs, STORE.taken) for name in (b"a", b"b", b"c")] + [STORE.jobs + b"d"]
 
-    for after, page in ((b"", ids[:PAGE]), (ids[PAGE - 1], ids[PAGE:])):
-        jobs, claims = (one.request_range for one in store.page(store.jobs + after, None).success)
+    first = page_of(keys, b"", 2)
+    second = page_of(keys, first.following or b"", 2)
 
-        assert _found([store.jobs + job_id for job_id in ids], jobs) == [store.jobs + job_id for job_id in page]
-        assert _found([store.taken + job_id for job_id in ids], claims) == [store.taken + job_id for job_id in page]
+    assert (first.free, first.free_count) == ([], 1)
+    assert ([job.key for job in second.free], second.following) == ([b"d"], None)
 
 
-def _found(keys: list[bytes], request: rpc_pb2.RangeRequest) -> list[bytes]:
-    return [key for key in keys if request.key <= key < request.range_end][: request.limit]
+def test_a_page_ends_where_its_notes_were_cut_off() -> None:
+    page = page_of([STORE.jobs + b"z", *(STORE.notes + name for name in (b"a", b"b", b"z"))], b"", 2)
+
+    assert (page.free, page.orphans, page.following) == ([], [b"a", b"b"], b"b\0")
+
+
+@pytest.mark.parametrize("notes", [Notes(), Notes(earlier=-1, version=2, error="line\nline", has_died=True)])
+def test_notes_are_stored_on_one_line(notes: Notes) -> None:
+    assert b"\n" not in bytes(notes)
+    assert Notes.parse(bytes(notes)) == notes
+
+
+def test_notes_of_a_later_release_can_be_read() -> None:
+    assert Notes.parse(b'{"excused":2,"priority":7}') == Notes(excused=2)

@@ -1,0 +1,265 @@
+"""A job that a worker has taken, from its claim until it is finished, returned to the queue, or given up.
+
+A *claim* is a key on the worker's lease. If the worker dies, the claim is deleted, and the job is free again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+import traceback
+from collections import deque
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from typing import Final, TypeVar
+
+from raftkv.client import calls
+from raftkv.client.coordination.key_queue import QueueEntry, watch_from
+from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.loop_tasks import repeated
+from raftkv.client.operation import Operation
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, AttemptRules, log, retried_while_busy
+from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, ranges_in
+from raftkv.client.scheduling.leading import this_process
+from raftkv.client.sending import Sender
+from raftkv.client.values import KeyValue, TxnResult
+from raftkv.errors import Compacted, InvalidArgument, LeaseLost, NotFound, ResourceExhausted
+from raftkv.pb import key_queue_requests, rpc_pb2
+
+T = TypeVar("T")
+
+FOR_EVER_S: Final = 1e6
+SHORT_PAUSES_S: Final = range(1, 9)
+"""During these pauses, a job keeps its place, so that workers of release 55c204a can make its next attempt."""
+KEPT_ATTEMPTS: Final = 3
+"""After an orderly stop, a job has at least this many attempts left for a worker of release 55c204a."""
+ERROR_CHARACTERS_MAX: Final = 500
+TRACEBACK_CHARACTERS_MAX: Final = 4000
+LARGE_VALUE_BYTES: Final = 1_000_000
+"""A larger job is stored without its traceback, because both must fit into one request."""
+
+
+class QueueRequests:
+    """Sends the requests of a queue's workers, without a time limit while no server responds or the node is busy. Use
+    this object only on the client's event loop.
+    """
+
+    def __init__(self, sender: Sender, store: JobStore) -> None:
+        self.home = sender.home
+        self.store = store
+        self._expiry = sender.expiry
+
+    async def transact(self, request: rpc_pb2.TxnRequest) -> TxnResult:
+        return await self._send(lambda: calls.txn(request))
+
+    async def get(self, key: bytes) -> KeyValue | None:
+        return await self._send(lambda: calls.get(key))
+
+    async def promote(self, due_ns: int, key: bytes) -> None:
+        """Move a delayed job to the waiting jobs, unless another worker has done so."""
+        await self.transact(self.store.promote(due_ns, key, await self.get(self.store.delayed + key)))
+
+    async def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, seconds: int) -> None:
+        """Attach a claim to a lease that expires after the pause."""
+        while True:
+            lease = await retried_while_busy(lambda: self._expiry.take(seconds, timeout=FOR_EVER_S))
+            try:
+                await self.transact(self.store.pause(job, notes, claim, lease))
+                return
+            except NotFound as error:
+                if not self._expiry.forget(error):
+                    raise
+
+    async def set_aside(self, job: StoredJob, notes: Notes) -> None:
+        """Move a job to the failed jobs, unless another worker has taken or finished it in the meantime."""
+        request = self.store.set_aside(job, notes)
+        done = await self.transact(request)
+        written = request.success[-1].request_put.value
+        if done.succeeded or any(item.value == written for found in ranges_in(done) for item in found.items):
+            attempts = "1 attempt" if job.attempts == 1 else f"{job.attempts} attempts"
+            log.error(
+                "job %s of %r was moved to the failed jobs after %s: %s", job.id, self.store.name, attempts, notes.error
+            )
+
+    async def _send(self, make: Callable[[], Operation[T]]) -> T:
+        return await retried_while_busy(lambda: repeated(self.home, make, math.inf))
+
+
+@dataclass(slots=True, eq=False)
+class Bid:
+    """The request for one job.
+
+    Attributes:
+        job: the job as it was before the claim.
+        token: value of the claim, which begins with the name of the worker's process.
+        ready: the worker's claims that have not begun yet. The new claim is added to them.
+        hold_s: seconds after which the claim is returned if the job has not begun.
+        is_alone: whether the client must take no other job of the queue while this one runs.
+    """
+
+    job: StoredJob
+    token: bytes
+    lease: AsyncLease
+    rules: AttemptRules
+    ready: deque[Claim]
+    hold_s: float
+    is_alone: bool
+
+
+class Claim:
+    """A successful bid. It is also the `Validity` of the job. Its coroutines must run on the client's event loop.
+
+    Attributes:
+        began_at: time at which the job was passed to the program; None before that.
+        is_ending: whether a request that finishes or returns the job was sent, and has not failed.
+        is_ended: whether the worker has finished the job, or has decided to return it.
+        is_timed_out: whether the time limit has ended the attempt.
+    """
+
+    def __init__(self, requests: QueueRequests, bid: Bid, item: KeyValue, revision: int) -> None:
+        self.bid = bid
+        self.job = StoredJob(bid.job.key, item, bid.job.notes)
+        self.entry = QueueEntry(requests.store.taken + bid.job.key, revision, bid.lease.id, revision)
+        self.taken_at = time.monotonic()
+        self.began_at: float | None = None
+        self.is_ending = self.is_ended = self.is_timed_out = False
+        self._requests = requests
+        self._is_deleted = self._is_withdrawn = False
+        self._listeners: set[Callable[[], None]] = set()
+
+    @property
+    def is_last(self) -> bool:
+        return self.job.attempts_used >= self.bid.rules.attempts
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the worker has lost the job."""
+        return self.is_timed_out or (self._is_deleted and not self.is_ending) or self.bid.lease.validity.is_over
+
+    @property
+    def time_left_s(self) -> float | None:
+        """Seconds until the time limit; None if there is none."""
+        limit_s = self.bid.rules.time_limit_s
+        return None if limit_s is None or self.began_at is None else self.began_at + limit_s - time.monotonic()
+
+    def remaining(self) -> float:
+        return 0.0 if self.is_over else self.bid.lease.remaining()
+
+    def listen(self, listener: Callable[[], None]) -> None:
+        self._listeners.add(listener)
+        self.bid.lease.validity.listen(listener)
+
+    def ignore(self, listener: Callable[[], None]) -> None:
+        self._listeners.discard(listener)
+        self.bid.lease.validity.ignore(listener)
+
+    def require(self) -> None:
+        self.bid.lease.require()
+        if self.is_over:
+            why = "it has exceeded its time limit" if self.is_timed_out else "its claim was deleted"
+            raise LeaseLost(f"job {self.job.id} no longer belongs to this worker: {why}")
+
+    def withdraw(self) -> bool:
+        """Prevent the job from beginning. Returns False if a thread has just taken it."""
+        with contextlib.suppress(ValueError):
+            self.bid.ready.remove(self)
+            self._is_withdrawn = True
+        return self._is_withdrawn
+
+    def mark_deleted(self) -> None:
+        self._is_deleted = True
+        self._tell_if_over()
+
+    async def guard(self) -> None:
+        """Wait until the claim is gone. At the time limit, end the attempt as failed."""
+        try:
+            async with asyncio.timeout(self.time_left_s):
+                await self._until_changed()
+        except TimeoutError:
+            if self.is_timed_out or not self.is_ended:
+                await self.time_out()
+        else:
+            self.mark_deleted()
+
+    async def time_out(self) -> None:
+        """End the attempt because of its time limit."""
+        reason = f"the time limit of {self.bid.rules.time_limit_s:g} s has passed"
+        if not self.is_timed_out:
+            log.error("job %s of %r has failed: %s", self.job.id, self._requests.store.name, reason)
+        self.is_timed_out = self.is_ending = self.is_ended = True
+        self._tell_if_over()
+        await self.fail(reason)
+
+    async def fail(self, error: BaseException | str, *, pause_s: float | None = None, retry: bool = True) -> None:
+        """End the attempt as failed. The job returns to the queue after a pause, or is given up."""
+        job, requests = self.job, self._requests
+        notes = _with_failure(job, error)
+        if self.is_last or not retry:
+            await self._or_release(requests.set_aside(job, notes))
+            return
+        if pause_s is None:
+            pause_s = self.bid.rules.pause_after(job.attempts_used)
+        keeps_place = job.item.version <= ATTEMPTS_MAX
+        paused = replace(notes, due_ns=time.time_ns() + int(pause_s * 1e9))
+        if keeps_place and not pause_s:
+            await self._or_release(requests.transact(requests.store.release(job, notes)))
+        elif keeps_place and pause_s in SHORT_PAUSES_S:
+            await self._or_release(requests.pause(job, paused, self.entry, int(pause_s)))
+        else:
+            await self._or_release(requests.transact(requests.store.postpone(job, paused)))
+
+    async def give_back(self) -> None:
+        """Return a job that has not failed. This does not use up an attempt."""
+        job, requests, notes = self.job, self._requests, self.job.ended()
+        if self.began_at is None:
+            notes = replace(notes, earlier=notes.earlier - 1)
+        else:
+            notes = replace(notes, excused=notes.excused + 1)
+        if ATTEMPTS_MAX - (job.item.version - 1) >= KEPT_ATTEMPTS:
+            await self._or_release(requests.transact(requests.store.release(job, notes)))
+            return
+        # Moving the job resets the version of its key. If this process dies between the moves, any worker continues.
+        notes = replace(notes, due_ns=time.time_ns())
+        await self._or_release(requests.transact(requests.store.postpone(job, notes)))
+        await requests.promote(notes.due_ns, job.key)
+
+    async def _or_release(self, write: Awaitable[object]) -> None:
+        """Await a write. If it is refused, for example by a full store, delete the claim so that the job is free."""
+        try:
+            await write
+        except (ResourceExhausted, InvalidArgument):
+            entry = self.entry
+            await self._requests.transact(key_queue_requests.leave(entry.key, entry.revision, lease=entry.lease))
+            raise
+
+    async def _until_changed(self) -> None:
+        entry = self.entry
+        revision = entry.revision
+        while True:
+            with contextlib.suppress(Compacted):
+                async with watch_from(self._requests.home, revision + 1, key=entry.key) as events:
+                    await events.next()
+                    return
+            request = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=calls.get_request(entry.key))])
+            (found,) = ranges_in(done := await self._requests.transact(request))
+            if found.first is None or not entry.is_same(found.first):
+                return
+            revision = done.revision
+
+    def _tell_if_over(self) -> None:
+        if self.is_over:
+            for listener in list(self._listeners):
+                listener()
+
+
+def _with_failure(job: StoredJob, error: BaseException | str) -> Notes:
+    """Return the notes of a job whose attempt has failed."""
+    trace = None
+    if isinstance(error, BaseException) and len(job.item.value) <= LARGE_VALUE_BYTES:
+        trace = "".join(traceback.format_exception(error))[-TRACEBACK_CHARACTERS_MAX:]
+    text = (error if isinstance(error, str) else repr(error))[:ERROR_CHARACTERS_MAX]
+    return replace(
+        job.ended(), has_died=False, error=text, traceback=trace, worker=this_process(), failed_ns=time.time_ns()
+    )

@@ -1,0 +1,200 @@
+"""Reads the jobs of a queue with their states, for programs and for `raftkv queue`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final, Literal, get_args
+
+from raftkv.client import calls
+from raftkv.client.pages import Pages
+from raftkv.client.scheduling.job_store import (
+    NO_NOTES,
+    JobStore,
+    Notes,
+    StoredJob,
+    by_key,
+    id_of,
+    notes_in,
+    ranges_in,
+    split_delayed,
+)
+from raftkv.client.sending import Sender
+from raftkv.client.values import KeyValue, RangeResult
+from raftkv.errors import ConfigError
+from raftkv.pb import rpc_pb2
+
+JobState = Literal["waiting", "running", "delayed", "failed"]
+STATES: Final[tuple[JobState, ...]] = get_args(JobState)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobInfo(KeyValue):
+    """A job as it is stored. `value`, `text` and `json()` return the value that was passed to `put`.
+
+    Attributes:
+        state: "delayed" also during the pause after a failure, and "running" also if a worker is about to begin it.
+        attempts: number of attempts that have begun. It is 0 for a job that a worker of an old release gave up.
+        due_at: the end of the delay or pause.
+        error, traceback, failed_at: the last failure, if there was one.
+        worker: host and process ID of the worker that has the job, or else of the one in which it last failed.
+    """
+
+    id: str
+    state: JobState
+    attempts: int
+    due_at: datetime | None
+    error: str | None
+    traceback: str | None
+    failed_at: datetime | None
+    worker: str | None
+
+
+class JobReader:
+    """Reads the jobs of one queue. `timeout` is the time limit of each request."""
+
+    def __init__(self, sender: Sender, store: JobStore, timeout: float | None) -> None:
+        self._sender = sender
+        self._store = store
+        self._timeout = timeout
+
+    async def find(self, job_id: str) -> tuple[JobInfo, Notes] | None:
+        """Return the unfinished job with an ID, or else the failed one."""
+        store, name = self._store, _encoded(job_id)
+        key = name
+        while True:
+            by_name = (store.ids + name, store.failed + name, store.failed_notes + name)
+            by_job = (area + key for area in (store.jobs, store.taken, store.notes, store.delayed))
+            index, failed, failed_notes, item, claim, notes, delayed = await self._get(*by_name, *by_job)
+            if item is not None:
+                return _queued(key, item, claim, notes)
+            if delayed is not None:
+                return _delayed(key, delayed)
+            if index is None or index.value == key:
+                return None if failed is None else _failed(name, failed, failed_notes)
+            key = index.value
+
+    async def find_failed(self, job_id: str) -> tuple[JobInfo, Notes] | None:
+        store, name = self._store, _encoded(job_id)
+        failed, notes = await self._get(store.failed + name, store.failed_notes + name)
+        return None if failed is None else _failed(name, failed, notes)
+
+    async def count(self) -> int:
+        return sum(found.count for found in await self._read(*map(_counting, (self._store.jobs, self._store.delayed))))
+
+    async def counts(self) -> dict[JobState, int]:
+        store = self._store
+        counted = map(_counting, (store.jobs, store.delayed, store.failed))
+        jobs, delayed, failed, taken = await self._read(*counted, calls.range_request(prefix=store.taken))
+        running = sum(bool(claim.value) for claim in taken.items)
+        return {
+            "waiting": jobs.count - taken.count,
+            "running": running,
+            "delayed": delayed.count + taken.count - running,
+            "failed": failed.count,
+        }
+
+    def areas(self, state: JobState | None) -> list[tuple[bytes, Pages]]:
+        """Return the prefixes that have the jobs in a state (None: in any state), each with its pages for `page`."""
+        store = self._store
+        areas = {
+            None: (store.jobs, store.delayed, store.failed),
+            "waiting": (store.jobs,),
+            "running": (store.taken,),
+            "delayed": (store.taken, store.delayed),
+            "failed": (store.failed,),
+        }
+        if state not in areas:
+            raise ConfigError(f"state is {state!r}; allowed: {', '.join(STATES)}, or None for all")
+        return [(area, Pages(calls.range_request(prefix=area), page=16)) for area in areas[state]]
+
+    async def page(self, area: bytes, pages: Pages) -> list[JobInfo] | None:
+        """Return the next jobs of an area; None at its end."""
+        pages.revision = 0  # Each page is read at the current revision, so a compaction cannot end a long listing.
+        if (request := pages.next_page()) is None:
+            return None
+        store, items = self._store, by_key(area, pages.got(await self._sender.send(request, self._timeout)))
+        if not items:
+            return []
+        if area == store.delayed:
+            return [_delayed(key, item)[0] for key, item in items.items()]
+        if area == store.failed:
+            notes = await self._beside(store.failed_notes, items)
+            return [_failed(key, item, notes.get(key))[0] for key, item in items.items()]
+        if area == store.taken:
+            found = [(key, await self._get(store.jobs + key, area + key, store.notes + key)) for key in items]
+            return [_queued(key, item, claim, notes)[0] for key, (item, claim, notes) in found if item is not None]
+        claims, notes = await self._beside(store.taken, items), await self._beside(store.notes, items)
+        return [_queued(key, item, claims.get(key), notes.get(key))[0] for key, item in items.items()]
+
+    async def _get(self, *keys: bytes) -> list[KeyValue | None]:
+        return [found.first for found in await self._read(*map(calls.get_request, keys))]
+
+    async def _read(self, *reads: rpc_pb2.RangeRequest) -> list[RangeResult]:
+        request = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=read) for read in reads])
+        return ranges_in(await self._sender.send(calls.txn(request), self._timeout))
+
+    async def _beside(self, area: bytes, items: dict[bytes, KeyValue]) -> dict[bytes, KeyValue]:
+        """Read the keys of another area that belong to a page of jobs."""
+        pages = Pages(calls.range_request(area + min(items), area + max(items) + b"\0"))
+        found: dict[bytes, KeyValue] = {}
+        while (request := pages.next_page()) is not None:
+            found |= by_key(area, pages.got(await self._sender.send(request, self._timeout)))
+            pages.revision = 0
+        return found
+
+
+def _counting(prefix: bytes) -> rpc_pb2.RangeRequest:
+    request = calls.range_request(prefix=prefix)
+    request.count_only = True
+    return request
+
+
+def _encoded(job_id: str) -> bytes:
+    if not isinstance(job_id, str):
+        raise ConfigError(f"the ID of a job is {job_id!r}; it must be a text")
+    return job_id.encode()
+
+
+def _queued(key: bytes, item: KeyValue, claim: KeyValue | None, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
+    notes = notes_in(stored)
+    if claim is None:
+        job = StoredJob.unclaimed(key, item, notes)
+        return _info(item, item.value, job.id, "waiting", job.attempts, job.notes), notes
+    job, worker = StoredJob(key, item, notes), claim.value.decode(errors="replace").rpartition(" ")[0]
+    return _info(item, item.value, job.id, "running" if claim.value else "delayed", job.attempts, notes, worker), notes
+
+
+def _delayed(key: bytes, item: KeyValue) -> tuple[JobInfo, Notes]:
+    notes, value = split_delayed(item)
+    return _info(item, value, id_of(key).decode(), "delayed", notes.earlier, notes), notes
+
+
+def _failed(job_id: bytes, item: KeyValue, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
+    """Notes of another revision were left behind by a client of an old release, and describe an earlier failure."""
+    notes = notes_in(stored) if stored is not None and stored.mod_revision == item.mod_revision else NO_NOTES
+    return _info(item, item.value, job_id.decode(), "failed", notes.earlier, notes), notes
+
+
+def _info(
+    item: KeyValue, value: bytes, job_id: str, state: JobState, attempts: int, notes: Notes, worker: str = ""
+) -> JobInfo:
+    return JobInfo(
+        item.key,
+        value,
+        item.create_revision,
+        item.mod_revision,
+        item.version,
+        id=job_id,
+        state=state,
+        attempts=attempts,
+        due_at=_time(notes.due_ns) if state == "delayed" else None,
+        error=notes.error,
+        traceback=notes.traceback,
+        failed_at=_time(notes.failed_ns),
+        worker=worker or notes.worker,
+    )
+
+
+def _time(at_ns: int) -> datetime | None:
+    return datetime.fromtimestamp(at_ns / 1e9, UTC) if at_ns else None

@@ -1,0 +1,228 @@
+"""Job queues: each job is done by one worker, and returns to the queue if the worker dies."""
+
+# ruff: noqa: A002 - the argument `id` has the name of the attribute `job.id`
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Iterator
+from datetime import datetime
+from typing import Any
+
+from raftkv.client import calls
+from raftkv.client.calls import Key, Value, to_bytes
+from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
+from raftkv.client.scheduling.attempts import DURATION_MAX_S, AttemptRules, Duration, seconds_of
+from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
+from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
+from raftkv.client.scheduling.jobs import AsyncJob, Job
+from raftkv.client.scheduling.worker import Dispatcher, Worker
+from raftkv.client.sending import SendingClient
+from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.forwarding import blocking, described_by, finished
+from raftkv.client.transaction import TxnOperation
+from raftkv.errors import ConfigError
+from raftkv.pb import rpc_pb2
+
+
+class Jobs:
+    """The base class of job queues for threads and for asyncio."""
+
+    def __init__(self, client: SendingClient, name: Key, ttl: int, rules: AttemptRules) -> None:
+        self._client = client
+        self._store = JobStore(name)
+        self._worker = Worker(client.sender, rules, checked_ttl(ttl))
+        self._shared: Dispatcher | None = None
+
+    def adding(
+        self, value: Value, *, id: str | None = None, delay: Duration | None = None, at: datetime | None = None
+    ) -> TxnOperation:
+        """Return an operation that adds a job as part of a transaction. The arguments are those of `put`."""
+        due_ns = _due_ns(delay, at)
+        request = self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns)
+        return TxnOperation(request.success[0] if len(request.success) == 1 else rpc_pb2.RequestOp(request_txn=request))
+
+    def stop(self) -> None:
+        """End every `for job in queue` over this object: at once if it waits, and otherwise after its current job.
+
+        This method can be called on any thread, and in a signal handler. It does not affect `get`.
+        """
+        self._worker.is_stopped = True
+        if self._shared is not None:
+            self._shared.wake_stopped()
+
+    async def _take(self, timeout: float | None, *, is_loop: bool = False) -> tuple[Any, ...] | None:
+        """Return the arguments for a job; None after the timeout or, for a loop, after `stop`."""
+        sender, worker = self._client.sender, self._worker
+        if is_loop and worker.is_stopped:
+            return None
+        claim = worker.begin_next()
+        if claim is None:
+            claim = await sender.run(
+                lambda _: self._dispatcher().take(worker, timeout, is_loop=is_loop), is_repeatable=True
+            )
+        return None if claim is None else (self._client, self._store, worker, claim)
+
+    def _dispatcher(self) -> Dispatcher:
+        """Return the client's dispatcher for this queue. Call this method on the client's event loop."""
+        if self._shared is None:
+            sender = self._client.sender
+            self._shared = sender.dispatchers.setdefault(self._store.name, Dispatcher(sender, self._store))
+        return self._shared
+
+    async def _get(self, timeout: float | None) -> tuple[Any, ...]:
+        if (job := await self._take(checked_wait(timeout))) is None:
+            raise not_in_time(f"no job in {self._store.name!r}", timeout)
+        return job
+
+    async def _add(self, request: rpc_pb2.TxnRequest, timeout: float | None) -> bool:
+        """Send a request of `JobStore.add` or `JobStore.retry`, and return whether it has added the job."""
+        send = self._client.sender.send
+        done = await send(calls.txn(request), timeout)
+        for index in (item for found in ranges_in(done) for item in found.items):
+            done = await send(calls.txn(self._store.despite_leftover(request, index)), timeout)
+        return done.succeeded
+
+    def _reader(self, timeout: float | None) -> JobReader:
+        return JobReader(self._client.sender, self._store, timeout)
+
+    __reduce__ = stays_here
+
+    def __repr__(self) -> str:
+        return f"<raftkv queue {self._store.name!r}>"
+
+
+class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
+    """A queue of jobs. Create it with `AsyncClient.queue`."""
+
+    async def put(
+        self,
+        value: Value,
+        *,
+        id: str | None = None,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+        timeout: float | None = None,
+    ) -> str:
+        """Add a job, and return its ID. When `put` returns, the job is on the disks of a quorum.
+
+        Args:
+            value: as for `AsyncClient.put`.
+            id: an ID of your choice, of up to 200 bytes. While a job with this ID is waiting, delayed or running,
+                nothing is added.
+            delay: seconds or a `timedelta`, before which the job does not begin.
+            at: the same as a `datetime` with a time zone.
+            timeout: seconds.
+        """
+        due_ns = _due_ns(delay, at)
+        key = new_key(id, due_ns)
+        if id is None and not due_ns:
+            await self._client.sender.send(calls.put(self._store.jobs + key, value), timeout)
+        else:
+            await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
+        return id_of(key).decode()
+
+    async def get(self, *, timeout: float | None = None) -> AsyncJob:
+        """Wait for a job, and take it. While this process lives and renews its lease, no other worker can take the same
+        job.
+
+        Args:
+            timeout: seconds; None: no limit.
+
+        Raises:
+            DeadlineExceeded: there was no job in time.
+        """
+        return AsyncJob(*await self._get(timeout))
+
+    async def count(self, *, timeout: float | None = None) -> int:
+        """Return the number of jobs that are waiting, delayed or running."""
+        return await self._reader(timeout).count()
+
+    async def counts(self, *, timeout: float | None = None) -> dict[JobState, int]:
+        """Return the number of jobs in each state: "waiting", "running", "delayed" and "failed"."""
+        return await self._reader(timeout).counts()
+
+    async def find(self, job_id: str, *, timeout: float | None = None) -> JobInfo | None:
+        """Return the job with an ID; None if it is finished, was deleted, or never existed."""
+        found = await self._reader(timeout).find(job_id)
+        return None if found is None else found[0]
+
+    async def jobs(self, state: JobState | None = None, *, timeout: float | None = None) -> AsyncIterator[JobInfo]:
+        """Iterate over the jobs in a state, or over all jobs. They are read in pages, each within `timeout` seconds, so
+        a job that changes its state meanwhile might be missed or returned twice.
+        """
+        reader = self._reader(timeout)
+        for area in reader.areas(state):
+            while (jobs := await reader.page(*area)) is not None:
+                for job in jobs:
+                    if state in (None, job.state):
+                        yield job
+
+    async def failed(self, *, timeout: float | None = None) -> dict[str, JobInfo]:
+        """Return the jobs that were given up, by their IDs."""
+        return {job.id: job async for job in self.jobs("failed", timeout=timeout)}
+
+    async def retry(self, job_id: str, *, timeout: float | None = None) -> bool:
+        """Return a failed job to the queue, with all its attempts. Returns False if no failed job has this ID, or if an
+        unfinished job has it too.
+        """
+        found = await self._reader(timeout).find_failed(job_id)
+        return found is not None and await self._add(self._store.retry(*found), timeout)
+
+    async def delete(self, job_id: str, *, timeout: float | None = None) -> bool:
+        """Delete the job that `find` returns, and return False if there is none. If the job is running, its worker gets
+        `job.lost`, and cannot finish it.
+        """
+        while (found := await self._reader(timeout).find(job_id)) is not None:
+            job, notes = found
+            if (await self._client.sender.send(calls.txn(self._store.delete(job, notes.due_ns)), timeout)).succeeded:
+                return True
+        return False
+
+    async def __anext__(self) -> AsyncJob:
+        if (job := await self._take(None, is_loop=True)) is None:
+            raise StopAsyncIteration
+        return AsyncJob(*job)
+
+
+class JobQueue(Jobs, Iterator[Job]):
+    """A queue of jobs. Create it with `Client.queue`."""
+
+    put = blocking(AsyncJobQueue.put)
+    count = blocking(AsyncJobQueue.count)
+    counts = blocking(AsyncJobQueue.counts)
+    find = blocking(AsyncJobQueue.find)
+    retry = blocking(AsyncJobQueue.retry)
+    delete = blocking(AsyncJobQueue.delete)
+
+    @described_by(AsyncJobQueue.get)
+    def get(self, *, timeout: float | None = None) -> Job:
+        return Job(*finished(self._get(timeout)))
+
+    @described_by(AsyncJobQueue.jobs)
+    def jobs(self, state: JobState | None = None, *, timeout: float | None = None) -> Iterator[JobInfo]:
+        reader = self._reader(timeout)
+        for area in reader.areas(state):
+            while (jobs := finished(reader.page(*area))) is not None:
+                yield from (job for job in jobs if state in (None, job.state))
+
+    @described_by(AsyncJobQueue.failed)
+    def failed(self, *, timeout: float | None = None) -> dict[str, JobInfo]:
+        return {job.id: job for job in self.jobs("failed", timeout=timeout)}
+
+    def __next__(self) -> Job:
+        if (job := finished(self._take(None, is_loop=True))) is None:
+            raise StopIteration
+        return Job(*job)
+
+
+def _due_ns(delay: Duration | None, at: datetime | None) -> int:
+    """Return the time before which a new job must not begin, in nanoseconds since 1970; 0 if it can begin now."""
+    if at is None:
+        seconds = 0 if delay is None else seconds_of("delay", delay)
+        return time.time_ns() + int(seconds * 1e9) if seconds else 0
+    if delay is not None:
+        raise ConfigError("a job has either a delay or a time (at), not both")
+    if not isinstance(at, datetime) or at.utcoffset() is None or at.timestamp() > time.time() + DURATION_MAX_S:
+        raise ConfigError(f"at is {at!r}; it must be a datetime with a time zone, within the next 100 years")
+    return round(at.timestamp() * 1e6) * 1000 if at.timestamp() > time.time() else 0

@@ -1,0 +1,341 @@
+"""Delays, IDs, attempts, time limits and the listing of jobs, on etcd and on raftkv."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pickle
+import sys
+import threading
+import uuid
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+import raftkv
+import raftkv.aio
+from raftkv.client.coordination import lease_calls
+from raftkv.client.scheduling.job_store import DIED
+from tests.support import WAIT_S, wait_for
+
+pytestmark = pytest.mark.usefixtures("patient_leaving")
+
+
+@pytest.fixture
+def name() -> str:
+    return uuid.uuid4().hex
+
+
+def found(queue: raftkv.JobQueue, job_id: str) -> raftkv.JobInfo:
+    job = queue.find(job_id)
+    assert job is not None
+    return job
+
+
+def test_a_delayed_job_begins_after_its_delay(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    tomorrow = queue.put("tomorrow", delay=timedelta(days=1))
+    due_at = datetime.now(UTC) + timedelta(seconds=0.2)
+    queue.put("soon\n", at=due_at)
+
+    with queue.get(timeout=WAIT_S) as job:
+        began_at = datetime.now(UTC)
+
+    assert (job.text, job.attempt, began_at >= due_at) == ("soon\n", 1, True)
+    assert (queue.count(), found(queue, tomorrow).state) == (1, "delayed")
+    assert queue.delete(tomorrow)
+    assert kv.count(prefix=name) == 0
+
+
+async def test_an_idle_worker_gets_a_job_that_is_added_with_a_delay(endpoint: str, name: str) -> None:
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name)
+        waiting = asyncio.create_task(queue.get(timeout=WAIT_S))
+        for _ in range(5):  # The worker reads the queue during these requests.
+            await queue.count()
+
+        await kv.txn().then(queue.adding("soon", delay=0.05)).commit()
+
+        assert (await waiting).text == "soon"
+
+
+def test_more_delayed_jobs_than_fit_into_a_page_become_due_at_once(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    kv.txn().then(*(queue.adding(number, delay=0.001) for number in range(70))).commit()
+
+    jobs = [queue.get(timeout=WAIT_S) for _ in range(70)]
+
+    assert sorted(int(job.text) for job in jobs) == list(range(70))
+
+
+@pytest.mark.parametrize("delay", [None, 0.01])
+def test_an_id_prevents_duplicates_until_its_job_is_done(kv: raftkv.Client, name: str, delay: float | None) -> None:
+    queue = kv.queue(name)
+    assert queue.put("first", id="order/7", delay=delay) == queue.put("while waiting", id="order/7") == "order/7"
+
+    with queue.get(timeout=WAIT_S) as job:
+        kv.txn().then(queue.adding("while running", id="order/7")).commit()
+
+    assert (job.id, job.text, kv.count(prefix=name)) == ("order/7", "first", 0)
+    queue.put("afterwards", id="order/7")
+    assert found(queue, "order/7").text == "afterwards"
+
+
+def test_jobs_with_ids_keep_their_order(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    added = [queue.put("", id="z"), queue.put(""), queue.put("", id="0")]
+
+    assert [queue.get(timeout=WAIT_S).id for _ in added] == added
+
+
+def test_a_follow_up_job_can_have_the_id_of_its_job(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    queue.put("first", id="poll")
+
+    queue.get(timeout=WAIT_S).done(queue.adding("second", id="poll", delay=60))
+    queue.put("third", id="poll")
+
+    assert [job.text for job in queue.jobs()] == ["second"]
+
+
+def test_the_keys_that_an_old_worker_leaves_behind_block_nothing(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name, pauses=0)
+    queue.put("first", id="sync")
+    queue.get(timeout=WAIT_S).fail()
+    kv.delete(prefix=f"{name}/jobs/")  # As a worker of release 55c204a finishes the job.
+
+    queue.put("second", id="sync")
+    with queue.get(timeout=WAIT_S) as job:
+        pass
+
+    assert (job.text, job.attempt, kv.count(prefix=name)) == ("second", 1, 0)
+
+
+@pytest.mark.parametrize(("attempts", "pauses"), [(1, 60), (7, 0), (3, [0, timedelta(milliseconds=10)])])
+def test_a_failed_job_has_its_error_time_and_worker(kv: raftkv.Client, name: str, attempts: int, pauses: Any) -> None:
+    queue = kv.queue(name, attempts=attempts, pauses=pauses)
+    queue.put("mail", id="ann")
+    seen = []
+
+    for _ in range(attempts):
+        with queue.get(timeout=WAIT_S) as job:
+            seen.append((job.attempt, job.is_last_attempt))
+            raise ConnectionError(job.attempt)
+
+    failed = queue.failed()["ann"]
+    assert seen == [(number, number == attempts) for number in range(1, attempts + 1)]
+    assert (failed.text, failed.attempts, failed.error) == ("mail", attempts, f"ConnectionError({attempts})")
+    assert "raise ConnectionError" in str(failed.traceback)
+    assert str(failed.worker).endswith(f":{os.getpid()}")
+    assert failed.failed_at is not None
+    assert queue.retry("ann")
+    queue.get(timeout=WAIT_S).done()
+    assert kv.count(prefix=name) == 0
+
+
+def test_a_job_whose_worker_died_in_the_last_attempt_names_this_worker(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name, attempts=1)
+    job_id = queue.put("crash")
+    queue.put("fine")
+    with raftkv.connect(kv.endpoints) as dead:
+        dead.queue(name, attempts=1).get(timeout=WAIT_S)
+
+    assert queue.get(timeout=WAIT_S).text == "fine"
+
+    failed = found(queue, job_id)
+    assert (failed.state, failed.error, failed.failed_at is None) == ("failed", DIED, False)
+    assert str(failed.worker).endswith(f":{os.getpid()}")
+
+
+def test_an_orderly_stop_does_not_use_up_the_only_attempt(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name, attempts=1)
+    queue.put("report")
+
+    with pytest.raises(SystemExit), queue.get(timeout=WAIT_S):
+        sys.exit()
+
+    assert queue.get(timeout=WAIT_S).is_last_attempt
+
+
+def test_a_failed_job_is_not_retried_beside_a_new_job_with_its_id(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    queue.put("first", id="sync")
+    queue.get(timeout=WAIT_S).fail("no such user", retry=False)
+    queue.put("second", id="sync")
+
+    assert not queue.retry("sync")
+    assert [(job.state, job.text) for job in queue.jobs()] == [("waiting", "second"), ("failed", "first")]
+
+
+def test_jobs_are_counted_listed_and_deleted_in_every_state(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    for job_id in ("failed", "paused", "postponed", "running", "waiting"):
+        queue.put(job_id, id=job_id)
+    queue.get(timeout=WAIT_S).fail(retry=False)
+    queue.get(timeout=WAIT_S).fail(pause=8)
+    queue.get(timeout=WAIT_S).fail(pause=timedelta(hours=1))
+    queue.get(timeout=WAIT_S)
+
+    assert queue.counts() == {"waiting": 1, "running": 1, "delayed": 2, "failed": 1}
+    assert {state: [job.text for job in queue.jobs(state)] for state in queue.counts()} == {
+        "waiting": ["waiting"],
+        "running": ["running"],
+        "delayed": ["paused", "postponed"],
+        "failed": ["failed"],
+    }
+    assert all(job == queue.find(job.id) and queue.delete(job.id) for job in list(queue.jobs()))
+    assert (kv.count(prefix=name), queue.find("waiting"), queue.delete("waiting")) == (0, None, False)
+
+
+def test_a_job_is_lost_when_its_claim_is_deleted(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    queue.put("render")
+    job = queue.get(timeout=WAIT_S)
+
+    kv.delete(prefix=f"{name}/taken/")
+
+    assert job.lost.wait(WAIT_S)
+    with pytest.raises(raftkv.LeaseLost, match="its claim was deleted"):
+        job.require()
+    with pytest.raises(raftkv.LeaseLost, match="nothing was written"):
+        job.done()
+
+
+def test_a_job_that_outlasts_its_lease_can_finish_if_no_other_worker_took_it(node: str, name: str) -> None:
+    with raftkv.connect(node) as kv:
+        queue = kv.queue(name, ttl=2)
+        queue.put("compute")
+        job = queue.get(timeout=WAIT_S)
+        lease = next(iter(kv.range(prefix=f"{name}/taken/"))).lease
+        kv.sender.runner.perform(lease_calls.revoke(lease), WAIT_S)
+        wait_for(lambda: job.lost.is_set() and "lease" in error_of(job), "the loss of the lease")
+
+        job.done()
+
+        assert kv.count(prefix=name) == 0
+
+
+def error_of(job: raftkv.Job) -> str:
+    with pytest.raises(raftkv.LeaseLost) as raised:
+        job.require()
+    return str(raised.value)
+
+
+def test_a_thread_loses_its_job_at_the_time_limit(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name, time_limit=0.05, pauses=0)
+    job_id = queue.put("hang")
+    job = queue.get(timeout=WAIT_S)
+
+    assert kv.queue(name).get(timeout=WAIT_S).attempt == 2
+
+    assert job.lost.is_set()
+    assert found(queue, job_id).error == "the time limit of 0.05 s has passed"
+    with pytest.raises(raftkv.LeaseLost, match="time limit"):
+        job.done()
+
+
+async def test_a_block_is_cancelled_at_the_time_limit(endpoint: str, name: str) -> None:
+    async with asyncio.timeout(WAIT_S), raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name, time_limit=0.01, attempts=1)
+        await queue.put("hang")
+
+        async with await queue.get() as job:
+            await asyncio.Event().wait()
+
+        assert "time limit" in str((await queue.failed())[job.id].error)
+
+
+def test_stop_ends_a_loop_after_its_job_and_a_waiting_loop_at_once(kv: raftkv.Client, name: str) -> None:
+    busy, idle = kv.queue(name), kv.queue(f"{name}-idle")
+    waiting = threading.Thread(target=list, args=(idle,))
+    waiting.start()
+    for _ in range(2):
+        busy.put("mail")
+
+    for job in busy:
+        with job:
+            busy.stop()
+    idle.stop()
+
+    waiting.join(WAIT_S)
+    assert not waiting.is_alive()
+    assert [(job.state, job.attempts) for job in busy.jobs()] == [("waiting", 0)]
+
+
+def test_an_exception_after_done_does_not_end_the_worker(
+    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    queue = kv.queue(name)
+    queue.put("mail")
+
+    with queue.get(timeout=WAIT_S) as job:
+        job.done()
+        job.done()
+
+    assert "was already finished or returned" in caplog.text
+    assert (kv.count(prefix=name), job.lost.is_set()) == (0, False)
+
+
+async def test_the_last_attempts_after_a_crash_run_alone(endpoint: str, name: str) -> None:
+    async with raftkv.aio.connect(endpoint) as kv:
+        queues = [kv.queue(name, attempts=3) for _ in range(3)]
+        for _ in queues:
+            await queues[0].put("one of them crashes")
+        async with raftkv.aio.connect(endpoint) as dead:
+            await asyncio.gather(*(dead.queue(name).get(timeout=WAIT_S) for _ in queues))
+        running = []
+
+        async def work(queue: raftkv.aio.AsyncJobQueue) -> None:
+            async with await queue.get(timeout=WAIT_S):
+                running.append((await queue.counts())["running"])
+
+        await asyncio.gather(*map(work, queues))
+
+    assert running == [1, 1, 1]
+
+
+@pytest.mark.parametrize("end", ["close", "pause"])
+def test_jobs_that_were_claimed_in_advance_keep_their_attempts(
+    kv: raftkv.Client, name: str, end: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftkv.client.scheduling.worker.AHEAD_S", WAIT_S)
+    monkeypatch.setattr("raftkv.client.scheduling.worker.HOLD_S", WAIT_S if end == "close" else 0)
+    queue = kv.queue(name)
+    kv.txn().then(*(queue.adding("short") for _ in range(20))).commit()
+
+    with raftkv.connect(kv.endpoints) as other:
+        taking = other.queue(name, ttl=3600)
+        for _ in range(3):
+            taking.get(timeout=WAIT_S).done()
+        if end == "pause":
+            wait_for(lambda: queue.counts()["running"] == 0, "the return of the jobs")
+
+    jobs = list(queue.jobs())
+    assert [(job.state, job.attempts, job.error) for job in jobs] == [("waiting", 0, None)] * 17
+    assert jobs[0].version == 2, "the job was not claimed in advance"
+    assert queue.get(timeout=WAIT_S).attempt == 1
+
+
+@pytest.mark.parametrize(
+    ("queue_options", "put_options", "message"),
+    [
+        ({"attempts": 0}, {}, "attempts is 0"),
+        ({"pauses": []}, {}, r"a pause is \[\]"),
+        ({"pauses": "5s"}, {}, "a pause is '5s'"),
+        ({"time_limit": 0}, {}, "time_limit is 0"),
+        ({}, {"delay": float("nan")}, "delay is nan"),
+        ({}, {"at": datetime(2030, 1, 1)}, "with a time zone"),
+        ({}, {"at": datetime.now(UTC), "delay": 1}, "not both"),
+        ({}, {"id": 7}, "id is 7"),
+        ({}, {"id": ""}, "1 to 200 bytes"),
+    ],
+)
+def test_invalid_arguments_are_refused(queue_options: Any, put_options: Any, message: str) -> None:
+    with raftkv.connect() as kv, pytest.raises(raftkv.ConfigError, match=message):
+        kv.queue("mails", **queue_options).adding("", **put_options)
+
+
+def test_a_queue_cannot_be_pickled() -> None:
+    with raftkv.connect() as kv, pytest.raises(TypeError, match="belongs to this process"):
+        pickle.dumps(kv.queue("mails"))
