@@ -27,5 +27,7 @@ WORKDIR /var/lib/raftkv
 VOLUME /var/lib/raftkv
 EXPOSE 2379 2380
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=10s --timeout=6s --start-period=60s --retries=3 CMD ["raftkv", "endpoint", "health"]
+# The first check needs no login. The second one uses RAFTKV_CERT and the like, if the node refuses its own certificate.
+HEALTHCHECK --interval=10s --timeout=10s --start-period=60s --retries=3 \
+    CMD python -m raftkv.cli.serve.health_check || raftkv endpoint health
 CMD ["raftkv", "serve"]
