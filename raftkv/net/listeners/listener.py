@@ -18,6 +18,7 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, cast
 
+from raftkv.log_once import LogOnce
 from raftkv.net.addresses import is_tls
 from raftkv.net.http2.frames import PREFACE
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
@@ -92,6 +93,7 @@ class Listener:
         self._servers: list[asyncio.Server | TlsServer] = []
         self._connections: dict[_UnidentifiedConnection, asyncio.Transport] = {}
         self._connections_max = 0
+        self.log_once = LogOnce()
         self._all_gone = asyncio.Event()
 
     def bind(self) -> None:
@@ -164,7 +166,9 @@ class Listener:
         if not self._servers:
             return False
         if len(self._connections) >= self._connections_max:
-            log.warning("%s: refused a connection: the limit of %d is reached", self._flag, self._connections_max)
+            self.log_once(
+                log, f"{self._flag}: refused a connection", f"the limit of {self._connections_max} is reached"
+            )
             return False
         self._connections[newcomer] = transport
         return True
@@ -192,7 +196,7 @@ class _UnidentifiedConnection(asyncio.Protocol):
         try:
             self._identity = self._listener.identify(transport)
         except CertificateRefused as error:
-            log.warning("a client at %s was refused: %s", connection_name(transport), error)
+            self._listener.log_once(log, f"a client at {connection_name(transport)} was refused", str(error))
             transport.abort()
 
     def data_received(self, data: bytes) -> None:

@@ -61,7 +61,7 @@ class TlsServer:
             try:
                 connection, address = await loop.sock_accept(self._socket)
             except OSError as error:
-                log.warning("cannot accept a connection: %s", error)
+                self._log_once(log, "cannot accept a connection", str(error))
                 await asyncio.sleep(NO_FILES_PAUSE_S)
                 continue
             task = loop.create_task(self._shake_hands(connection, address))

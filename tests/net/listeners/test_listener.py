@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -124,3 +125,20 @@ async def test_a_client_that_still_sends_while_the_port_closes_gets_its_last_res
     assert await reader.read() == b""
     await closing
     writer.close()
+
+
+async def test_connections_beyond_the_limit_are_logged_once(monkeypatch, caplog):
+    monkeypatch.setattr("raftkv.net.listeners.listener._connections_max", lambda: 0)
+    port = free_port()
+    listener = Listener([f"http://127.0.0.1:{port}"], flag="--listen-client-urls")
+    listener.bind()
+    await listener.open()
+
+    for _ in range(3):
+        with suppress(ConnectionError):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            with closing(writer):
+                await reader.read()
+    await listener.close(0.0)
+
+    assert caplog.text.count("refused a connection") == 1
