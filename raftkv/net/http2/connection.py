@@ -715,6 +715,12 @@ class Connection:
             self._forget(stream)
             stream.lost()
 
+    def detach(self) -> None:
+        """After `lost`: drop the callbacks, so that this object and its owner are freed without a garbage collection."""
+        self.write = self.write_last = lambda _: None
+        self._on_done = lambda: None
+        self._accept = None
+
     def _over(self, stream: Stream) -> None:
         """Record that this side has finished sending. A server closes the stream, even if the request is incomplete. A
         client keeps it open until the response has ended.

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from http import HTTPStatus
 from typing import cast
 
@@ -172,6 +173,9 @@ class Http1Protocol(asyncio.Protocol):
         exchange, self._exchange, self._task = self._exchange, None, None
         assert exchange is not None, "served nothing"
         if self._is_lost:
+            # A task keeps its CancelledError until it is retrieved, and the error's frames can refer to the task.
+            with suppress(asyncio.CancelledError):
+                task.result()
             self.closed.set_result(None)
         elif task.cancelled() or not task.result():
             # Abort the connection, because after a normal close the client would believe that the response is complete.

@@ -109,6 +109,7 @@ class Http2Protocol(asyncio.Protocol):
         self._waiting.clear()
         tasks = [stream.task for stream in self.carrier.streams.values() if isinstance(stream, Served)]
         self.carrier.lost()
+        self.carrier.detach()
         ending = asyncio.gather(*filter(None, tasks), return_exceptions=True)
         ending.add_done_callback(lambda _: self.closed.set_result(None))
 

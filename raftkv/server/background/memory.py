@@ -7,7 +7,8 @@ libraries keep their default behaviour.
 
 A full garbage collection blocks the node while it visits every object: 80 ms with 100,000 client sessions. After a long
 collection, `LongCollections` freezes all existing objects, so that later collections skip them. Reference counting
-still frees frozen objects, but cycles among them leak, so a node freezes only a few times.
+still frees frozen objects, but cycles among them leak, so a node freezes only a few times, and the objects
+of a closed connection must form no cycle.
 """
 
 from __future__ import annotations

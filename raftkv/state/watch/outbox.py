@@ -176,6 +176,7 @@ class Outbox:
     def close(self) -> None:
         """Delete all waiting responses, because the stream has ended. Later responses are ignored."""
         self.is_closed = True
+        self._on_news = lambda _: None  # The callback refers to the stream, and the stream to this outbox.
         self._count(-self.bytes)
         self._queue.clear()
         self._parts.clear()

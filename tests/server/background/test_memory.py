@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 from resource import RUSAGE_SELF, getrusage
 from raftkv.server.background.memory import give_large_blocks_back
@@ -26,3 +28,13 @@ def test_freed_blocks_are_used_again() -> None:
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], text=True)
 
     assert int(output) < 1000
+
+
+@pytest.mark.long
+def test_closed_watches_are_freed_without_a_garbage_collection(tmp_path):
+    """Many open connections make a collection long, so they get frozen, and their cycles would stay forever."""
+    command = [sys.executable, "-m", "tests.server.background.closed_watches", str(tmp_path)]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+
+    assert done.returncode == 0, (done.stdout, done.stderr)
