@@ -13,6 +13,7 @@ from typing import Any, Final
 from raftkv.config import REQUEST_BYTES_MAX
 from raftkv.errors import STOPPED, Code, PeerError, RequestError
 from raftkv.net.grpc_messages import HEADERS, TRAILERS_OK, Messages, framed, status_of, trailers
+from raftkv.net.grpc_status import end_in_headers
 from raftkv.net.http2 import Connection, ErrorCode
 from raftkv.net.http2.hpack import Fields
 from raftkv.net.listeners.served import Served
@@ -85,6 +86,8 @@ class PeerStream(Served):
 
     def answered(self, fields: Fields) -> None:
         self.status = status_of(fields) or self.status
+        if self.status is None and (end := end_in_headers(fields)) is not None:
+            self.close(f"not a member's response, but perhaps a proxy's: {end.message}")
 
     def received(self, piece: bytes, is_last: bool) -> None:
         try:

@@ -13,6 +13,7 @@ import pytest
 
 from raftkv import wire
 from raftkv.errors import PeerError
+from raftkv.net.listeners.listener import Listener
 from raftkv.pb import peer_pb2
 from raftkv.raft import Entry, EntryKind
 from raftkv.raft.messages import AppendRequest
@@ -228,3 +229,25 @@ async def test_queued_messages_are_sent_when_the_peer_reads_again(tmp_path: Path
         appends = [message for message in two.received if isinstance(message, AppendRequest)]
         assert [message.prev_index for message in appends] == list(range(1, 41))
         assert not isinstance(two.received[-1], type(heartbeat(1, 2, 7))), "a heartbeat overtakes what waits"
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "reason"),
+    [(502, b"<html>", "status: 502"), (503, b"", "status: 503"), (200, b"<html>", "text/html")],
+)
+async def test_the_web_page_of_a_proxy_is_not_taken_for_a_message(status, body, reason, monkeypatch):
+    async def proxy(exchange):
+        await exchange.respond(status, [("content-type", "text/html")], body)
+
+    monkeypatch.setattr("raftkv.net.listeners.http2_protocol.is_grpc", lambda _: False)
+    monkeypatch.setattr("raftkv.net.listeners.http2_protocol.GRPC_TYPE", b"none")
+    port = free_port()
+    listener = Listener([f"http://127.0.0.1:{port}"], flag="--listen-peer-urls", answer=proxy)
+    listener.bind()
+    await listener.open()
+    stream = await dial(f"127.0.0.1:{port}")
+    stream.send(b"hello")
+
+    with pytest.raises(NotConnected, match=reason):
+        await stream.receive()
+    await listener.close(0.0)
