@@ -38,6 +38,11 @@ def raw(kind: int, number: int, payload: bytes = b"", flags: int = 0) -> bytes:
     return len(payload).to_bytes(3, "big") + bytes((kind, flags)) + number.to_bytes(4, "big") + payload
 
 
+def setting(identifier: int, value: int) -> bytes:
+    """A SETTINGS frame with any value. hyperframe 6.2 refuses to create invalid ones."""
+    return raw(4, 0, identifier.to_bytes(2, "big") + value.to_bytes(4, "big"))
+
+
 def bytes_of(frames: Sequence[Frame | bytes]) -> Iterator[bytes]:
     for frame in frames:
         yield frame if isinstance(frame, bytes) else frame.serialize()

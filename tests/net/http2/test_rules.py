@@ -24,7 +24,7 @@ from raftkv.net.http2.connection import CONTINUATIONS_MAX
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.frames import PREFACE
 from tests.net.http2.asking import ASK, Client, Question
-from tests.net.http2.raw_frames import BLOCK, WHOLE, Peer, RawServer, block, data, frames_of, headers, raw
+from tests.net.http2.raw_frames import BLOCK, WHOLE, Peer, RawServer, block, data, frames_of, headers, raw, setting
 from tests.net.http2.serving import Server
 
 Case = tuple[list[Frame | bytes], ErrorCode]
@@ -60,10 +60,10 @@ BOTH: dict[str, Case] = {
     "6.5 SETTINGS on a stream": ([raw(4, 1)], ErrorCode.PROTOCOL_ERROR),
     "6.5 SETTINGS of 5 bytes": ([raw(4, 0, bytes(5))], ErrorCode.FRAME_SIZE_ERROR),
     "6.5 an acknowledgement of SETTINGS with a payload": ([raw(4, 0, bytes(6), 1)], ErrorCode.FRAME_SIZE_ERROR),
-    "6.5.2 ENABLE_PUSH above 1": ([SettingsFrame(0, {2: 2})], ErrorCode.PROTOCOL_ERROR),
-    "6.5.2 INITIAL_WINDOW_SIZE above the limit": ([SettingsFrame(0, {4: 2**31})], ErrorCode.FLOW_CONTROL_ERROR),
-    "6.5.2 MAX_FRAME_SIZE below the limit": ([SettingsFrame(0, {5: 16_383})], ErrorCode.PROTOCOL_ERROR),
-    "6.5.2 MAX_FRAME_SIZE above the limit": ([SettingsFrame(0, {5: 2**24})], ErrorCode.PROTOCOL_ERROR),
+    "6.5.2 ENABLE_PUSH above 1": ([setting(2, 2)], ErrorCode.PROTOCOL_ERROR),
+    "6.5.2 INITIAL_WINDOW_SIZE above the limit": ([setting(4, 2**31)], ErrorCode.FLOW_CONTROL_ERROR),
+    "6.5.2 MAX_FRAME_SIZE below the limit": ([setting(5, 16_383)], ErrorCode.PROTOCOL_ERROR),
+    "6.5.2 MAX_FRAME_SIZE above the limit": ([setting(5, 2**24)], ErrorCode.PROTOCOL_ERROR),
     "6.6 PUSH_PROMISE though push is not enabled": (
         [PushPromiseFrame(1, 2, BLOCK, flags=["END_HEADERS"])],
         ErrorCode.PROTOCOL_ERROR,
