@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 NAME_BYTES_MAX = 64
 """The limit of a common name (RFC 5280, appendix A)."""
+DAY_S = 86_400.0
+VALID_DAYS_MAX = 365_000
 _DNS_NAME = re.compile(r"(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 
 DIRECTORY = (
@@ -126,7 +128,7 @@ def renew(ctx: click.Context) -> None:
     "replace-authority",
     "Replace the CA in three steps, without downtime.",
     examples=REPLACE_EXAMPLES,
-    shared_options=DIRECTORY,
+    shared_options=VALID_FOR,
     extra="server",
 )
 @click.option("--finish", is_flag=True, help="Finish the replacement of the CA: stop trusting the old CA.")
@@ -155,6 +157,7 @@ def _directory(ctx: click.Context) -> CertificateDirectory:
     from raftkv.cli.certificate_directory import CertificateDirectory
 
     flags = given(ctx)
-    return CertificateDirectory(
-        flags.get("directory", Path("certs")), timedelta(seconds=flags.get("valid_for", 365 * 86_400.0))
-    )
+    valid_for_s = flags.get("valid_for", 365 * DAY_S)
+    if valid_for_s > VALID_DAYS_MAX * DAY_S:
+        raise bad_arguments(f"--valid-for is too long; allowed: up to {VALID_DAYS_MAX}d")
+    return CertificateDirectory(flags.get("directory", Path("certs")), timedelta(seconds=valid_for_s))

@@ -13,26 +13,30 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
+import click
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from raftkv.errors import ConfigError
-from raftkv.net.certificates import Pair, make_authority, replace_file
+from raftkv.net.certificates import CLOCKS_DIFFER, Pair, make_authority, replace_file
 
 AUTHORITY: Final = "authority"
 AUTHORITY_OF: Final = {"node": "ca", "peer": "peer-ca", "client": "ca"}
 """Maps each kind of certificate to the CA that signs it. Both are file names without an extension."""
 AUTHORITY_VALID_FOR: Final = timedelta(days=3650)
+REPLACE: Final = "raftkv cert replace-authority"
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateDirectory:
-    """The files of a cluster's CAs and certificates. `valid_for` applies to new certificates, but not to CAs."""
+    """The files of a cluster's CAs and certificates. New certificates are valid for `valid_for`, but never longer than
+    their CA, so that warnings about their expiry come in time.
+    """
 
     path: Path
     valid_for: timedelta = timedelta(days=365)
@@ -85,13 +89,22 @@ class CertificateDirectory:
         if not (folder / f"{authority}.key").exists():
             self._make_authority(authority, [])
         signer = Pair.read(folder / f"{authority}.pem", folder / f"{authority}.key")
-        owner = self._folder(name)
-        signer.issue(name, hosts=hosts, valid_for=self.valid_for).write(owner / f"{kind}.pem", owner / f"{kind}.key")
+        end = signer.certificate.not_valid_after_utc
+        now = datetime.now(UTC)
+        if end <= now:
+            raise ConfigError(f"{folder / authority}.pem has expired on {end:%Y-%m-%d}; first: {REPLACE}")
+        owner, since = self._folder(name), now - CLOCKS_DIFFER
+        issued = signer.issue(name, hosts=hosts, valid_for=min(self.valid_for, end - since), since=since)
+        issued.write(owner / f"{kind}.pem", owner / f"{kind}.key")
+        if since + self.valid_for > end:
+            click.echo(f"{owner / kind}.pem ends with its CA on {end:%Y-%m-%d}; for longer: {REPLACE}", err=True)
         self._write_trusted(authority, self._trusted(authority))
 
     def _make_authority(self, name: str, older: list[x509.Certificate]) -> None:
         folder = self._folder(AUTHORITY)
-        made = make_authority(f"{self.path.resolve().name} {name}", valid_for=AUTHORITY_VALID_FOR)
+        made = make_authority(
+            f"{self.path.resolve().name} {name}", valid_for=max(AUTHORITY_VALID_FOR, self.valid_for + timedelta(days=1))
+        )
         made.write(folder / f"{name}.pem", folder / f"{name}.key")
         self._write_trusted(name, [made.certificate, *older])
 

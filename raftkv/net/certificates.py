@@ -141,10 +141,12 @@ def _general_name(host: str) -> x509.GeneralName:
 
 
 def replace_file(path: Path, content: bytes, *, mode: int) -> None:
-    """Write a file atomically."""
+    """Write a file atomically. If root replaces a file, it keeps its owner, who must still be able to read it."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)
     with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+        if os.geteuid() == 0 and path.exists():
+            os.fchown(file.fileno(), path.stat().st_uid, path.stat().st_gid)
         file.write(content)
         file.flush()
         os.fsync(file.fileno())  # Otherwise, the file could be empty after a power failure.

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -10,6 +12,7 @@ from cryptography import x509
 
 import raftkv as library
 from raftkv.cli.certificate_directory import CertificateDirectory
+from raftkv.net.certificates import make_authority
 from tests.cli.conftest import Command
 from tests.server.process import servers_in
 from tests.server.test_peer_tls import NAMES, Cluster
@@ -109,3 +112,35 @@ def test_replacing_the_authority_twice_keeps_all_certificates_valid(tmp_path: Pa
         certificate = x509.load_pem_x509_certificate((tmp_path / f"n1/{kind}.pem").read_bytes())
         trusted = x509.load_pem_x509_certificates((tmp_path / f"n1/{authority}.pem").read_bytes())
         certificate.verify_directly_issued_by(trusted[-1])
+
+
+def end_of(file: Path) -> datetime:
+    return x509.load_pem_x509_certificate(file.read_bytes()).not_valid_after_utc
+
+
+def test_no_certificate_outlives_its_authority(tmp_path, raftkv):
+    first = raftkv("cert", "create", f"--dir={tmp_path}", "n1=127.0.0.1", "--valid-for=7300d")
+    assert (first.err, end_of(tmp_path / "n1/node.pem").year - datetime.now(UTC).year >= 19) == (b"", True)
+
+    renewed = raftkv("cert", "renew", f"--dir={tmp_path}", "--valid-for=9000d")
+
+    assert end_of(tmp_path / "n1/node.pem") == end_of(tmp_path / "n1/ca.pem")
+    assert (renewed.code, b"replace-authority" in renewed.err) == (0, True)
+
+
+def test_an_expired_authority_issues_nothing(tmp_path, raftkv):
+    (tmp_path / "authority").mkdir()
+    expired = make_authority("old", valid_for=timedelta(days=1), since=datetime(2020, 1, 1, tzinfo=UTC))
+    expired.write(tmp_path / "authority/ca.pem", tmp_path / "authority/ca.key")
+
+    assert b"has expired on 2020-01-02" in raftkv("cert", "create", f"--dir={tmp_path}", "--client=app").err
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+def test_a_key_that_root_renews_keeps_its_owner(tmp_path):
+    CertificateDirectory(tmp_path).add_client("app")
+    os.chown(tmp_path / "app/client.key", 4000, 4000)
+
+    CertificateDirectory(tmp_path).renew()
+
+    assert (tmp_path / "app/client.key").stat().st_uid == 4000
