@@ -34,6 +34,10 @@ log = logging.getLogger("raftkv.node")
 
 READS_PER_INTERVAL = 10
 """While the tie-breaker's record cannot be read, a node retries this many times in each interval of `read_s`."""
+WRITES_FAILED_MAX = 8
+"""While the record can be read but not written, the pause between two attempts doubles with each failure. After this
+many failures, it is as long as the pause between two failed reads.
+"""
 
 
 class TieBreakerPort(Protocol):
@@ -99,6 +103,7 @@ class TieBreaker:
         self._is_writing = False
         self._timer: asyncio.TimerHandle | None = None
         self._obstacle: Obstacle | None = None
+        self._writes_failed = 0
         self.content: TieBreakerRecord | None = None
         """The record's content at the last read; None if it cannot be read, or there is no record."""
         self.read_at = 0.0
@@ -171,15 +176,35 @@ class TieBreaker:
         if port is None:
             self.trouble = ""
             return None
+        if request is None or not self._is_current(request):
+            return await self._read(port)
+        failure = "the write was refused, although the record has not changed"
         try:
-            if request is not None and self._is_current(request):
-                async with asyncio.timeout(self._call_s):
-                    if await port.swap(request.expected, request.new):
-                        return self._seen(request.new)
+            async with asyncio.timeout(self._call_s):
+                if await port.swap(request.expected, request.new):
+                    self._writes_failed = 0
+                    return self._seen(request.new)
         except (Unavailable, TimeoutError) as error:
-            log.info(
-                "the outcome of a request to the tie-breaker record is unknown: %s", str(error) or "no answer in time"
-            )
+            failure = str(error) or "no answer in time"
+            if not self._writes_failed:
+                log.info("the outcome of a request to the tie-breaker record is unknown: %s", failure)
+        content = await self._read(port)
+        if content == request.expected:
+            await self._back_off(failure)
+        elif content is not None:
+            self._writes_failed = 0
+        return content
+
+    async def _back_off(self, failure: str) -> None:
+        """Pause after repeated writes without effect, because the core asks again as soon as it has the content."""
+        self._writes_failed += 1
+        if self._writes_failed == WRITES_FAILED_MAX:
+            log.warning("the tie-breaker record can be read, but not written: %s", failure)
+        if self._writes_failed > 1:
+            halvings = max(0, WRITES_FAILED_MAX - self._writes_failed)
+            await asyncio.sleep(self._read_s / READS_PER_INTERVAL / 2**halvings)
+
+    async def _read(self, port: TieBreakerPort) -> TieBreakerRecord | None:
         try:
             async with asyncio.timeout(self._call_s):
                 return self._seen(await port.read())

@@ -31,6 +31,8 @@ class Record:
         self.is_reachable = True
         self.hangs = False
         self.loses_answers = False
+        self.refused_at: list[float] | None = None
+        """The times of refused writes, if the record is read-only."""
 
     async def _called(self) -> None:
         self.calls += 1
@@ -46,6 +48,9 @@ class Record:
 
     async def swap(self, expected: TieBreakerRecord, new: TieBreakerRecord) -> bool:
         await self._called()
+        if self.refused_at is not None:
+            self.refused_at.append(asyncio.get_running_loop().time())
+            raise Unavailable("access denied", outcome=Outcome.NOT_APPLIED)
         if self.content != expected:
             return False
         self.content = new
@@ -148,3 +153,16 @@ async def test_the_record_is_written_once_per_term(tmp_path: Path, monkeypatch: 
             await members[1].put(b"key")
 
         assert members[1].raft.term == record.writes == 1
+
+
+async def test_a_read_only_record_is_asked_less_and_less_often_until_it_can_be_written(tmp_path, caplog):
+    record = Record()
+    async with pair(tmp_path, record) as members:
+        record.refused_at = refused_at = []
+        members[1].node.stop()
+        await eventually(lambda: "can be read, but not written: access denied" in caplog.text)
+
+        record.refused_at = None
+
+        await eventually(lambda: members[2].raft.role is RoleName.LEADER)
+        assert refused_at[-1] - refused_at[0] > CONFIG.tie_breaker_read_s / 20  # A busy host only makes this longer.
