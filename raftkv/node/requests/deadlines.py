@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from typing import Any
 
-from raftkv.errors import RequestError
+from raftkv.errors import Outcome, RequestError, Unavailable
 
 GRAIN_S = 0.01
 """Deadlines are rounded to multiples of this interval, so that close ones expire together."""
@@ -64,6 +64,35 @@ class Deadlines:
         self._wait()
 
 
+class LateResult:
+    """The responses to a write that was applied after its caller had received an error."""
+
+    __slots__ = ("_answers", "_receive")
+
+    def __init__(self) -> None:
+        self._answers: Sequence[Any] | None = None
+        self._receive: Callable[[Sequence[Any]], None] | None = None
+
+    def then(self, receive: Callable[[Sequence[Any]], None]) -> None:
+        """Call `receive` if this node applies the write, or has applied it. That might never happen."""
+        self._receive = receive
+        if self._answers is not None:
+            receive(self._answers)
+
+    def set(self, answers: Sequence[Any]) -> None:
+        self._answers = answers
+        if self._receive is not None:
+            self._receive(answers)
+
+
+class Unanswered(Unavailable):
+    """A proposed write has no result yet. A caller that must undo it can get the result later, from `late`."""
+
+    def __init__(self, message: str, late: LateResult) -> None:
+        super().__init__(message, outcome=Outcome.UNKNOWN)
+        self.late = late
+
+
 class Reply:
     """Calls a function as soon as a request has its result. An asyncio future would wait for the next loop iteration.
 
@@ -72,12 +101,13 @@ class Reply:
         deadline: the group from `Deadlines.add`, which the reply leaves when it has its result.
     """
 
-    __slots__ = ("_deadline", "_is_done", "_respond")
+    __slots__ = ("_deadline", "_is_done", "_respond", "late")
 
     def __init__(self, respond: Callable[[Any], None], deadline: dict[Any, Callable[[], None]]) -> None:
         self._respond = respond
         self._deadline = deadline
         self._is_done = False
+        self.late: LateResult | None = None
 
     def done(self) -> bool:
         return self._is_done
@@ -92,4 +122,7 @@ class Reply:
         self._respond(result)
 
     def set_exception(self, error: RequestError) -> None:
+        if type(error) is Unavailable and error.outcome is Outcome.UNKNOWN:
+            self.late = LateResult()
+            error = Unanswered(error.message, self.late)
         self.set_result(error)

@@ -87,6 +87,8 @@ class Proposals:
         """Submissions that wait to be proposed, oldest first."""
         self._queue_bytes = 0
         self._in_flight: dict[int, Batch] = {}
+        self._given_up: dict[int, Batch] = {}
+        """Recent batches whose callers have received errors, but which might still be applied (`LateResult`)."""
         self._next_sequence = first_sequence
         self._may_overlap = False
         """Whether this tick still allows one batch beyond `BATCHES_AT_ONCE`."""
@@ -169,9 +171,18 @@ class Proposals:
         """Batches in progress, oldest first. Batches whose callers have all stopped waiting are removed."""
         for batch in list(self._in_flight.values()):
             if batch.is_abandoned:
-                del self._in_flight[batch.sequence]
+                self._give_up(self._in_flight.pop(batch.sequence))
             else:
                 yield batch
+
+    def _give_up(self, batch: Batch) -> None:
+        self._given_up[batch.sequence] = batch
+        self._drop_given_up()
+
+    def _drop_given_up(self) -> None:
+        """Drop old batches. The state machine rejects a batch as soon as a later one has a floor above it."""
+        oldest = self._next_sequence - 4 * BATCHES_IN_FLIGHT_MAX
+        self._given_up = {sequence: batch for sequence, batch in self._given_up.items() if sequence >= oldest}
 
     def resolve(self, sequence: int, answers: Sequence[Any] | None) -> bool:
         """Pass the responses of an applied batch to its callers. `answers` is None if the batch was applied as part of
@@ -181,9 +192,12 @@ class Proposals:
         way to the leader.
         """
         batch = self._in_flight.pop(sequence, None)
+        is_oldest = batch is not None and (not self._in_flight or sequence < min(self._in_flight))
+        if self._given_up:
+            batch = batch or self._given_up.pop(sequence, None)
+            self._drop_given_up()
         if batch is None:
             return False
-        is_oldest = not self._in_flight or sequence < min(self._in_flight)
         position = 0
         for submission in batch.submissions:
             if not submission.future.done():
@@ -191,6 +205,8 @@ class Proposals:
                     submission.future.set_exception(Unavailable(LEADER_CHANGED, outcome=Outcome.UNKNOWN))
                 else:
                     submission.future.set_result(answers[position : position + submission.count])
+            elif answers is not None and (late := getattr(submission.future, "late", None)) is not None:
+                late.set(answers[position : position + submission.count])
             position += submission.count
         return is_oldest
 
@@ -200,6 +216,7 @@ class Proposals:
         # The queue is emptied first, because a caller whose request fails might immediately send the next request.
         self._in_flight, self.queue, self._queue_bytes = {}, deque(), 0
         for batch in in_flight.values():
+            self._give_up(batch)
             for submission in batch.submissions:
                 _fail(submission, message, proposed)
         for submission in queue:

@@ -7,6 +7,9 @@ on waiting, and then returns a lock that the client does not hold.) A call that 
 A client can repeat a call with the same lease, even at another node, before the failed call has deleted its key. The
 repeated call finds the key, and writes it again. The failed call deletes the key only if no other call has written it
 since. Otherwise, the repeated call could return a lock whose key is deleted a moment later.
+
+A call that fails for lack of a quorum does not know whether it has written its key, and must not delete the key of
+another call. It therefore deletes the key only when this node applies the write after all.
 """
 
 from __future__ import annotations
@@ -14,13 +17,14 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
 from raftkv.errors import STOPPED, Code, Compacted, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.net.listeners.call import whole
+from raftkv.node.requests.deadlines import Unanswered
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.server.calls.context import Context
@@ -78,7 +82,7 @@ class KeyQueues:
         self._watches = watches
         self._hold_s = hold_s
         self._pace = Pace(STEPS_AT_ONCE)
-        self._ended: deque[tuple[bytes, asyncio.Task[QueueEntry], Context]] = deque()
+        self._ended: deque[tuple[bytes, asyncio.Future[QueueEntry], Context]] = deque()
         """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
         self._leaving: asyncio.Task[None] | None = None
         self._views: dict[tuple[Caller, bytes], QueueView] = {}
@@ -154,13 +158,22 @@ class KeyQueues:
         again = requests.if_attached(key, lease, rpc_pb2.RequestOp(request_put=put))
         request.failure[0].CopyFrom(rpc_pb2.RequestOp(request_txn=again))
         while True:
-            done = await self._kv.txn(request, context)
+            try:
+                done = await self._kv.txn(request, context)
+            except Unanswered as error:
+                error.late.then(partial(self._entered_late, prefix, lease, context))
+                raise
             await self._pace.turn()
-            if done.succeeded:
-                return QueueEntry(key, done.header.revision, lease, True, done.header)
-            if (existing := done.responses[0].response_txn).succeeded:
-                created = existing.responses[0].response_put.prev_kv.create_revision
-                return QueueEntry(key, created, lease, False, done.header)
+            if (place := _entry_in(done, key, lease)) is not None:
+                return place
+
+    def _entered_late(self, prefix: bytes, lease: int, context: Context, answers: Sequence[Any]) -> None:
+        """Delete the entry of a call that had already failed when its transaction was applied."""
+        (done,) = answers
+        if isinstance(done, rpc_pb2.TxnResponse) and (place := _entry_in(done, requests.key_of(prefix, lease), lease)):
+            entered: asyncio.Future[QueueEntry] = asyncio.get_running_loop().create_future()
+            entered.set_result(place)
+            self._leave_later(prefix, entered, context)
 
     async def _turn(
         self, prefix: bytes, place: QueueEntry, deadline: float, context: Context
@@ -232,7 +245,7 @@ class KeyQueues:
         await self._pace.turn()
         return rpc_pb2.RangeResponse.FromString(response)
 
-    def _leave_later(self, prefix: bytes, entering: asyncio.Task[QueueEntry], context: Context) -> asyncio.Task[None]:
+    def _leave_later(self, prefix: bytes, entering: asyncio.Future[QueueEntry], context: Context) -> asyncio.Task[None]:
         """Delete the queue entry of a call that has failed. Returns the task that deletes it."""
         self._ended.append((prefix, entering, context))
         if self._leaving is None or self._leaving.done():
@@ -245,16 +258,23 @@ class KeyQueues:
             some = [self._ended.popleft() for _ in range(min(STEPS_AT_ONCE, len(self._ended)))]
             await asyncio.gather(*(self._leave(*one) for one in some))
 
-    async def _leave(self, prefix: bytes, entering: asyncio.Task[QueueEntry], context: Context) -> None:
+    async def _leave(self, prefix: bytes, entering: asyncio.Future[QueueEntry], context: Context) -> None:
         """Delete the queue entry of a call that has failed. Without a quorum, repeat the deletion until there is one,
         because a client that renews its lease would otherwise keep all later entries waiting.
         """
         while True:
             try:
                 place = await entering
-                if place.has_waited or (await self._last_before(prefix, place, context))[1] is not None:
-                    request = requests.leave_unless_written(place.key, place.header.revision)
+                request = requests.leave_unless_written(place.key, place.header.revision)
+                if place.has_waited:
                     await self._kv.txn(request, context)
+                    return
+                # Another call with this lease might get the lock at any moment, unless an earlier entry still exists.
+                while (before := (await self._last_before(prefix, place, context))[1]) is not None:
+                    leave = rpc_pb2.RequestOp(request_txn=request)
+                    behind = requests.change(before.key, before.create_revision, leave, lease=before.lease)
+                    if (await self._kv.txn(behind, context)).succeeded:
+                        break
                 return
             except (Unavailable, DeadlineExceeded) as error:
                 if error.message == STOPPED or entering.exception() is not None:
@@ -264,7 +284,16 @@ class KeyQueues:
             await asyncio.sleep(LEAVE_AGAIN_S)
 
 
-def _might_have_entered(entering: asyncio.Task[QueueEntry]) -> bool:
+def _entry_in(done: rpc_pb2.TxnResponse, key: bytes, lease: int) -> QueueEntry | None:
+    """Return the entry that the transaction of `KeyQueues._enter` has written; None if it has deleted a detached key."""
+    if done.succeeded:
+        return QueueEntry(key, done.header.revision, lease, True, done.header)
+    if (existing := done.responses[0].response_txn).succeeded:
+        return QueueEntry(key, existing.responses[0].response_put.prev_kv.create_revision, lease, False, done.header)
+    return None
+
+
+def _might_have_entered(entering: asyncio.Future[QueueEntry]) -> bool:
     """Return whether a call has entered its queue, or might still do so."""
     return not entering.done() or not (entering.cancelled() or entering.exception())
 

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from raftkv.errors import NO_LEADER, STOPPED, DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.node.requests.deadlines import LateResult, Unanswered
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.server.queues import key_queues
 from raftkv.server.queues.key_queues import KeyQueues
@@ -51,6 +52,30 @@ async def test_a_call_that_fails_without_a_quorum_leaves_the_queue_later(monkeyp
 
     with pytest.raises(DeadlineExceeded):
         await queues.take(b"lock", 2, None, by_nobody(0.01))
+
+    await eventually(lambda: store.deleted == [b"lock/2"])
+
+
+class LosingQuorum(HeldLock):
+    """The store of a node that loses its quorum while it writes a new key."""
+
+    def __init__(self) -> None:
+        super().__init__(failures=0)
+        self.late = LateResult()
+
+    async def txn(self, request: rpc_pb2.TxnRequest, context: object) -> rpc_pb2.TxnResponse:
+        if request.success[0].HasField("request_put"):
+            raise Unanswered(NO_LEADER, self.late)
+        return await super().txn(request, context)
+
+
+async def test_a_key_that_is_written_after_its_call_has_failed_is_deleted() -> None:
+    store: Any = LosingQuorum()
+    with pytest.raises(Unavailable):
+        await KeyQueues(store, store, store, hold_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
+    assert store.deleted == []
+
+    store.late.set([rpc_pb2.TxnResponse(succeeded=True, header=rpc_pb2.ResponseHeader(revision=3))])
 
     await eventually(lambda: store.deleted == [b"lock/2"])
 
