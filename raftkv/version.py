@@ -28,6 +28,10 @@ MEMORY_INDEX: Final = 8
 """From this cluster version on, data files and snapshots have no index, because each member builds it in memory."""
 EXPIRY_TIMES: Final = 8
 """From this cluster version on, the TTL of a key also runs while the store is stopped."""
+OWN_ANSWERS: Final = 8
+"""From this cluster version on, a write in a session gets a small response even if other commands of its log entry have
+used up the limit for stored responses.
+"""
 CLUSTER_VERSION: Final = 8
 """The highest *cluster version* that this release supports.
 

@@ -24,7 +24,7 @@ from raftkv.state.machine.users import change_users, lease_is_in, sign_in
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowances
-from raftkv.version import LONG_KEYS, ONE_HISTORY, SELF_REPAIR
+from raftkv.version import LONG_KEYS, ONE_HISTORY, OWN_ANSWERS, SELF_REPAIR
 
 _parse_batch = store_pb2.CommandBatch.FromString
 OPERATIONS_PER_STEP = 500
@@ -231,6 +231,8 @@ class Application:
         if (refusal := self._refusal(store, command, caller)) is not None:
             return refusal
         work, answers = allowances.work, allowances.kept
+        if self.records.cluster_version >= OWN_ANSWERS:
+            answers.begin_answer()
         answer = _need((yield from apply_command(store, command, operation, True, term, work=work, answers=answers)))
         sessions.keep(session, command, answer)
         return answer

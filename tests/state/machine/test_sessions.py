@@ -26,6 +26,7 @@ from raftkv.pb import store_pb2
 from raftkv.state.machine import StateMachine, records, sessions
 from raftkv.state.machine.sessions import SESSION_TTL_MS, Session, Sessions
 from raftkv.state.mvcc import work_limit
+from raftkv.version import OWN_ANSWERS
 from tests.state.machine.support import (
     CLUSTER,
     apply,
@@ -434,3 +435,17 @@ def test_stored_responses_are_equal_on_all_nodes(tmp_path: Path, monkeypatch: py
         assert str(apply(answering, again)) == str(apply(other, again))
     answering.close()
     other.close()
+
+
+@pytest.mark.parametrize("version", [OWN_ANSWERS - 1, OWN_ANSWERS])
+def test_large_responses_of_one_session_leave_room_for_another_in_the_same_entry(version, tmp_path, monkeypatch):
+    monkeypatch.setattr(work_limit, "BYTES_MAX", 3_000)
+    monkeypatch.setattr(work_limit, "ANSWER_BYTES_MIN", 100)
+    machine = open_machine(tmp_path)
+    apply(machine, store_pb2.Command(raise_version=version), put(b"large", b"x" * 4_000), put(b"small"))
+    one, two = opened(machine), opened(machine)
+
+    answers = apply(machine, numbered(gets(b"large"), one, 1), numbered(gets(b"small"), two, 1))
+
+    assert [isinstance(answer, RequestError) for answer in answers] == [True, version < OWN_ANSWERS]
+    machine.close()
