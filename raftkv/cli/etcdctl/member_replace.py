@@ -31,6 +31,7 @@ EXAMPLES = """
 raftkv member replace n3                        the new member has the same name and peer URLs
 raftkv member replace n3 --name n4 --peer-urls=http://10.0.0.4:2380
 raftkv member replace n3 --wait 5m              wait up to five minutes until the new member votes
+raftkv member replace s1 --learner              the new member does not vote
 """
 LOOK_AGAIN_S = 1.0
 
@@ -53,8 +54,9 @@ LOOK_AGAIN_S = 1.0
     default=None,
     help="Add the new member as a learner, wait up to this time until it has caught up, and promote it to a voter.",
 )
+@click.option("--learner", is_flag=True, help="Add the new member as a learner, and do not promote it.")
 def member_replace(
-    settings: Settings, arguments: tuple[str, ...], name: str, peer_urls: str, wait_s: float | None
+    settings: Settings, arguments: tuple[str, ...], name: str, peer_urls: str, wait_s: float | None, learner: bool
 ) -> None:
     """Replace a member by a new one, and print the settings with which to start it.
 
@@ -63,6 +65,9 @@ def member_replace(
     """
     from raftkv.cli.printers import MemberAdded, MemberChanged, printer
 
+    if learner and wait_s is not None:
+        raise bad_arguments("--wait promotes the new member, and --learner does not; allowed: one of them")
+    learner_flag = "--learner" if learner else "" if wait_s is None else "--wait"
     show_removed, show_added = printer(settings, "member_remove"), printer(settings, "member_add")
     with caller_of(settings) as caller:
         listed = caller.call(paths.MEMBER_LIST, linearizable=True)
@@ -76,12 +81,12 @@ def member_replace(
             urls = [parse_url(url, flag="--peer-urls") for url in checked_urls(peer_urls)]
         new_name = name or old.name or arguments[0]
         others = [one for one in members if one.ID != old.ID]
-        _refuse_what_could_not_be_added(urls, others, wait_s is not None, learners_max(listed.clusterVersion))
+        _refuse_what_could_not_be_added(urls, others, learner_flag, learners_max(listed.clusterVersion))
         removed = caller.call(paths.MEMBER_REMOVE, ID=old.ID)
         try:
-            added = caller.call(paths.MEMBER_ADD, peerURLs=urls, isLearner=wait_s is not None)
+            added = caller.call(paths.MEMBER_ADD, peerURLs=urls, isLearner=bool(learner_flag))
         except RequestError as error:
-            rest = f"raftkv member add {quote(new_name)} --peer-urls={','.join(urls)}{' --learner' if wait_s is not None else ''}"
+            rest = f"raftkv member add {quote(new_name)} --peer-urls={','.join(urls)}{' --learner' if learner_flag else ''}"
             with suppress(OSError):
                 # An output error must not hide the `Failure` below, which has the command that adds the member.
                 show_removed(MemberChanged(member=old.ID, response=removed))
@@ -100,17 +105,19 @@ def member_replace(
 
 
 def _refuse_what_could_not_be_added(
-    urls: Sequence[str], staying: Sequence[rpc_pb2.Member], learner: bool, learners_allowed: int
+    urls: Sequence[str], staying: Sequence[rpc_pb2.Member], learner_flag: str, learners_allowed: int
 ) -> None:
     """Before the old member is removed, check whether the cluster would accept the new member."""
     for other in staying:
         if set(urls) & set(other.peerURLs):
             raise bad_arguments(f"--peer-urls: {_called(other)} has one of these URLs")
     learners = [other for other in staying if other.isLearner]
-    if learner and len(learners) >= learners_allowed:
+    if learner_flag and len(learners) >= learners_allowed:
         names = ", ".join(map(_called, learners))
-        raise bad_arguments(f"--wait needs another learner, and the limit is reached ({names}): promote or remove one")
-    if not learner and len(staying) - len(learners) == 1:
+        raise bad_arguments(
+            f"{learner_flag} needs another learner, and the limit is reached ({names}): promote or remove one"
+        )
+    if not learner_flag and len(staying) - len(learners) == 1:
         raise bad_arguments("one voter would be left, so the new member must join as a learner: add --wait 10m")
 
 

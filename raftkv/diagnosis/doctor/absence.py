@@ -7,7 +7,8 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.lineage import lineage_remedy
-from raftkv.diagnosis.doctor.spares import is_replaced, next_change
+from raftkv.diagnosis.doctor.spares import is_replaced, next_change, spares_of
+from raftkv.raft.types import NodeId
 
 NOT_YET: Final = "not connected yet"
 """The `trouble` of a link to a peer that has not connected yet. It gives no reason, so the doctor ignores it."""
@@ -38,12 +39,19 @@ def remedy(cluster: Cluster, member: Member) -> str:
     if is_replaced(cluster, member.node):
         return f"wait: {next_change(cluster)}"
     if member.answer is None and not member.is_heard:
-        return f"start {member.name} again, or: raftkv member replace {quote(member.name)} --wait 10m"
+        return f"start {member.name} again, or: {replacement(cluster, member.node)}"
     if member.is_trailing:
         return f"wait until {member.name} has caught up"
     if trouble := _link_trouble(cluster, member):
         return link_remedy(cluster, member, trouble)
     return "wait a moment; if the problem persists, look for the cause: raftkv why"
+
+
+def replacement(cluster: Cluster, node: NodeId) -> str:
+    """Return the command that replaces a member. A learner stays one, unless the cluster has fewer voters than it wants."""
+    voters = cluster.membership.voters
+    shall_vote = node in voters or len(voters) < spares_of(cluster).voters
+    return f"raftkv member replace {quote(cluster.name_of(node))} {'--wait 10m' if shall_vote else '--learner'}"
 
 
 def link_remedy(cluster: Cluster, member: Member, trouble: str) -> str:

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from shlex import quote
 from typing import Final
 
+from raftkv.diagnosis.doctor.absence import replacement
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.durations import BOUNDS_S
@@ -38,7 +39,7 @@ HISTORY_BYTES_MIN: Final = 10 << 20
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
     for report in cluster.reports:
-        yield from _disk(report)
+        yield from _disk(cluster, report)
         yield from _space(report)
         yield from _set_aside(report)
         yield from _history(report)
@@ -47,13 +48,13 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     yield from _clocks(cluster)
 
 
-def _disk(report: NodeReport) -> Iterator[Finding]:
+def _disk(cluster: Cluster, report: NodeReport) -> Iterator[Finding]:
     if report.storage.file_system in IN_MEMORY:
         yield Finding(
             check="disk",
             what=f"the data of {report.name} is in memory ({report.storage.file_system})",
             why="a reboot or a power cut deletes the data of this member",
-            mend=f"raftkv member replace {quote(report.name)} --wait 10m, with a --data-dir on a disk",
+            mend=f"{replacement(cluster, report.header.member_id)}, with a --data-dir on a disk",
         )
     file_system = report.storage.file_system
     if file_system.removeprefix("fuse.") in REMOTE or file_system.startswith("fuse.s"):
@@ -61,7 +62,7 @@ def _disk(report: NodeReport) -> Iterator[Finding]:
             check="disk",
             what=f"the data of {report.name} is on a network file system ({file_system})",
             why="file locks and memory maps can fail there without an error, which corrupts the database",
-            mend=f"raftkv member replace {quote(report.name)} --wait 10m, with a --data-dir on a local disk",
+            mend=f"{replacement(cluster, report.header.member_id)}, with a --data-dir on a local disk",
         )
     slowest_s = quantile_s(report.storage.log_syncs.counts, 0.99)
     if slowest_s >= SYNC_SLOW_S:

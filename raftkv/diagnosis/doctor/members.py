@@ -5,10 +5,9 @@ from the others. `quorum.py` checks what the problems of single members mean for
 from __future__ import annotations
 
 from collections.abc import Iterator
-from shlex import quote
 from typing import Final
 
-from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy
+from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy, replacement
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.why.explanation import listed
@@ -108,7 +107,7 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
                 level=Level.CRITICAL,
                 what=f"CORRUPT: the data of {name} differs from the data of the majority",
                 why="all members refuse writes",
-                mend=f"raftkv member replace {quote(name)} --wait 10m",
+                mend=replacement(cluster, node),
             )
 
 

@@ -255,6 +255,9 @@ def test_member_replace_removes_nothing_if_there_are_too_many_learners(cluster: 
 
         assert done.err.startswith(b"Error: --wait needs another learner, and "), done
         assert kv.members() == before
+        assert raftkv("--endpoints", endpoints, "member", "replace", f"{learners[0].id:x}", "--learner").code == 0
+        learners = [member for member in kv.members() if member.is_learner]
+        assert len(learners) == 8
         for learner in learners:
             kv.remove_member(learner.id)
 

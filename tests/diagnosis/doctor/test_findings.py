@@ -212,6 +212,12 @@ def test_a_missing_learner_does_not_lower_the_tolerated_failures() -> None:
 
     assert (found.check, found.level) == ("member", Level.WARNING)
     assert "promoted" in found.why
+    assert found.mend.endswith("raftkv member replace n4 --learner")
+
+    for report in reports.values():
+        report.spares.voters = 4
+    mends = [one.mend for one in examine(cluster_of(reports, {4: "connection refused"})) if one.check == "member"]
+    assert mends == ["start n4 again, or: raftkv member replace n4 --wait 10m"]
 
 
 def test_a_lost_quorum_is_the_only_finding() -> None:
