@@ -124,7 +124,13 @@ def get(
 
     style = {"value_only": print_value_only, "count_only": options["count_only"]}
     show = _print_raw if raw else printer(settings, "get", **style)
-    show(call(settings, paths.RANGE_STREAM, request).range_response if stream else call(settings, paths.RANGE, request))
+    found = (
+        call(settings, paths.RANGE_STREAM, request).range_response if stream else call(settings, paths.RANGE, request)
+    )
+    show(found)
+    if found.more and found.kvs and settings.write_out == "simple":  # The other formats have the field `more`.
+        sys.stdout.flush()
+        click.echo(f"more keys exist: --limit {request.limit} has left them out", err=True)
 
 
 def _print_raw(response: rpc_pb2.RangeResponse) -> None:

@@ -265,3 +265,15 @@ def test_an_unreachable_endpoint_prints_the_same_tables_as_with_etcdctl(
     for arguments, expected in zip(commands, theirs, strict=True):
         found = raftkv(*flags, *arguments)
         assert (found.code, normalised(found, written)) == (expected.code, normalised(expected, written)), arguments
+
+
+def test_get_says_on_stderr_that_its_limit_has_left_keys_out(etcd, raftkv):
+    at = f"--endpoints={etcd.endpoint}"
+    for key in ("limited/a", "limited/b"):
+        raftkv(at, "put", key, "1")
+
+    cut, whole = (raftkv(at, "get", "limited/", "--prefix", "--limit", limit) for limit in "12")
+
+    raftkv(at, "del", "limited/", "--prefix")
+    assert (cut.code, cut.out, whole.err) == (0, b"limited/a\n1\n", b"")
+    assert b"more keys exist" in cut.err
