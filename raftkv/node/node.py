@@ -79,8 +79,9 @@ log = logging.getLogger("raftkv.node")
 T = TypeVar("T")
 
 ADD_ANEW = (
-    "unless it has returned as a new member by itself, run raftkv data set-aside, and start it with --join. If another "
-    "member was started with --force-new-cluster, this data might have writes that the cluster lacks"
+    "unless it has returned as a new member by itself, run raftkv data set-aside or give it an empty volume, and "
+    "start it with --join. If another member was started with --force-new-cluster, this data might have writes that "
+    "the cluster lacks"
 )
 
 
@@ -536,9 +537,8 @@ class Node:
         self._leader_change.set()
         self._leader_change = asyncio.Event()
         if state.leader == NO_NODE:
-            # A cluster with only one voter is expected to have no leader for a moment, because this node soon elects
-            # itself.
-            level = logging.INFO if self._is_alone else logging.WARNING
+            # A node that has just started is expected to have no leader for a moment, and so is an only voter.
+            level = logging.INFO if self._is_alone or not self.leader_changes else logging.WARNING
             log.log(level, "no leader at term %d; this node: %s", state.term, state.role.value)
             return
         self.leader_changes += state.leader != before.leader

@@ -391,3 +391,13 @@ async def test_a_membership_change_is_recorded_without_another_event(tmp_path: P
         this.node.propose_membership(MembershipChange(voters=frozenset({1}), learners=frozenset({2})), b"")
 
         await eventually(lambda: "members" in [json.loads(line)["kind"] for line in this.node.flight.lines(1 << 20)[0]])
+
+
+async def test_the_first_election_after_a_start_is_no_warning(tmp_path, caplog):
+    caplog.set_level("INFO", logger="raftkv.node")
+
+    async with member(tmp_path, voters=(1, 2, 3)) as this:
+        this.campaign()
+        await eventually(lambda: "no leader" in caplog.text)
+
+    assert {one.levelname for one in caplog.records if "no leader" in one.getMessage()} == {"INFO"}
