@@ -1,4 +1,4 @@
-"""Run the pods of the Kubernetes manifest as processes, and scale them from three to five, while the first one loses its volume.
+"""Run the pods of the Kubernetes manifest as processes, and scale them up, down and up again. The first one loses its volume.
 
 python -m tests.pods DIRECTORY, in a network and mount namespace of its own: `tests/test_cluster_files.py` starts it there.
 """
@@ -80,6 +80,13 @@ def scale(pods: Pods) -> None:
         pods.start(3, 4)
 
         wait_for(lambda: voters(client) == [f"raftkv-{number}" for number in range(PODS)])
+        # The manual's steps for fewer members, and then more again.
+        client.remove_member(next(member.id for member in client.members() if member.name == "raftkv-4"))
+        pods.stop(4)
+        shutil.rmtree(pods.volume(4))
+        pods.start(4)
+        wait_for(lambda: len(voters(client)) == PODS)
+
         pods.stop(0, 1)
         assert client.get("k").text == "v"
 

@@ -131,7 +131,7 @@ def has_namespaces() -> bool:
 
 @pytest.mark.long
 @pytest.mark.skipif(not has_namespaces(), reason="needs network and mount namespaces")
-def test_pods_scale_from_three_to_five_after_one_has_lost_its_volume(tmp_path: Path) -> None:
+def test_pods_scale_up_and_down_and_up_again_after_one_has_lost_its_volume(tmp_path: Path) -> None:
     command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path)]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
