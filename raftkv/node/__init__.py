@@ -20,6 +20,7 @@ These modules run the Raft core:
 - `saves.py` passes writes to the log writer, and sends the messages that must wait for them.
 - `applier.py` has the *apply thread*, which owns the database. A slow disk delays responses, but never heartbeats.
 - `early_acks.py` acknowledges plain puts before they are applied.
+- `pacing.py` slows down writes while a member has a backlog, with averages from `recent.py`.
 - `ports.py` defines the interfaces of log, transport and applier, which the simulator implements differently.
 
 `requests/` handles the requests of clients, `membership/` changes the members, and `health/` notices failures. The

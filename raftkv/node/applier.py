@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import queue
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -55,11 +56,20 @@ class ApplyQueue:
     """Jobs for a `StateMachine`. One thread calls `work`; the other methods may be called from any thread.
 
     `post` is called on both the apply thread and the event loop. The queue needs no bound: the Raft core limits the
-    entries in memory, and reads are limited by the requests that clients have in progress.
+    entries in memory, and reads are limited by the requests that clients have in progress. `clock` measures
+    how long entries take to apply, for `raftkv.node.pacing`.
     """
 
-    def __init__(self, machine: StateMachine, post: Callable[[Event], None], *, wanted: tuple[NodeId, int]) -> None:
+    def __init__(
+        self,
+        machine: StateMachine,
+        post: Callable[[Event], None],
+        *,
+        wanted: tuple[NodeId, int],
+        clock: Callable[[], float] = lambda: 0.0,
+    ) -> None:
         self._machine = machine
+        self._clock = clock
         self._post = post
         self._wanted = wanted
         self._early_acks = EarlyAcks(machine, wanted=wanted)
@@ -299,11 +309,11 @@ class ApplyQueue:
 
     def _steps_of(self, entries: Sequence[Entry]) -> Iterator[None]:
         """Apply log entries, and post an event that contains the results. Yields between two steps."""
-        version = self._machine.members_version
+        version, began = self._machine.members_version, self._clock()
         batches = yield from self._machine.apply_in_steps(entries, wanted=self._wanted)
         has_changed = self._machine.members_version != version
         self._early_acks.verify(batches)
-        self._post(Applied(entries[-1].index, batches, has_changed, self._machine.clock))
+        self._post(Applied(entries[-1].index, batches, has_changed, self._machine.clock, self._clock() - began))
         self._observe()
 
     def _install(self, path: Path, snapshot: SnapshotMeta) -> None:
@@ -355,7 +365,7 @@ class Applier(ApplyQueue):
     """Runs the jobs of an `ApplyQueue` on a separate thread."""
 
     def __init__(self, machine: StateMachine, post: Callable[[Event], None], *, wanted: tuple[NodeId, int]) -> None:
-        super().__init__(machine, post, wanted=wanted)
+        super().__init__(machine, post, wanted=wanted, clock=time.monotonic)
         self._thread = threading.Thread(target=self._run, name="raftkv-apply", daemon=True)
 
     def start(self) -> None:

@@ -53,10 +53,12 @@ from raftkv.node.hashes import Hashes
 from raftkv.node.health.fast_failover import FastFailover
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.health.health import Health
+from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.inbox import Inbox
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.membership.pending_members import PendingMembers
+from raftkv.node.pacing import Pacer
 from raftkv.node.ports import ApplierPort, LogPort, TransportPort
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.requests import Requests
@@ -66,13 +68,13 @@ from raftkv.node.ticker import Elapsed, Ticker
 from raftkv.node.tie_breaker import TieBreaker, TieBreakerPort
 from raftkv.pb import rpc_pb2
 from raftkv.raft import LogConflictError, LogLostError, MembershipChange, Raft, Ready, RoleName
-from raftkv.raft.messages import InstallSnapshot
+from raftkv.raft.messages import AppendRequest, InstallSnapshot
 from raftkv.raft.ready import SoftState
 from raftkv.raft.types import NO_NODE, NodeId, SnapshotMeta
 from raftkv.state.auth import Caller
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.mvcc.hashing import StateHash
-from raftkv.transport.events import PeerConnected, PeerDead, PeerLost, Received, SnapshotReceived
+from raftkv.transport.events import PeerConnected, PeerDead, PeerLoad, PeerLost, Received, SnapshotReceived
 
 log = logging.getLogger("raftkv.node")
 
@@ -111,14 +113,19 @@ class Node:
         self._raft = raft
         self.cluster_id = cluster_id
         self.inbox = Inbox(self._loop, self._advance)
+        self.pacer = Pacer(raft.node_id, self._loop.time())
+        self.peer_loads = PeerLoads(raft)
         self._requests = Requests(
             raft,
+            self.pacer,
             incarnation=incarnation,
             first_sequence=first_sequence,
             repropose_ticks=config.repropose_ticks,
             wake=self.inbox.wake,
             wake_now=self.inbox.wake_now,
         )
+        self.write_queue = self._requests.queue
+        self.admission = self._requests.admission
         self.submit_then = self._requests.submit
         self.read_then = self._requests.read
         self.stopped: asyncio.Future[None] = self._loop.create_future()
@@ -187,7 +194,15 @@ class Node:
         return self._raft
 
     async def submit(
-        self, commands: bytes, count: int, *, caller: Caller, timeout_s: float, operations: int = 0
+        self,
+        commands: bytes,
+        count: int,
+        *,
+        caller: Caller,
+        timeout_s: float,
+        operations: int = 0,
+        connection: str = "",
+        is_urgent: bool = False,
     ) -> Sequence[Any]:
         """Apply commands and return their responses in order. During an election, the call waits for a new leader.
 
@@ -199,13 +214,24 @@ class Node:
             caller: whose permissions are checked when the commands are applied.
             timeout_s: how long to wait for the responses.
             operations: the number of operations in the commands, if it is larger than `count`.
+            connection: name of the client's connection. Under overload, connections take turns.
+            is_urgent: whether the commands go before all others, as the node's own always do.
 
         Raises:
             Unavailable, DeadlineExceeded: `outcome` is NOT_APPLIED if the commands were never proposed, otherwise
             UNKNOWN.
             ResourceExhausted: the queue is full.
         """
-        submit = partial(self.submit_then, commands, count, caller=caller, timeout_s=timeout_s, operations=operations)
+        submit = partial(
+            self.submit_then,
+            commands,
+            count,
+            caller=caller,
+            timeout_s=timeout_s,
+            operations=operations,
+            connection=connection,
+            is_urgent=is_urgent,
+        )
         return cast(Sequence[Any], await self._result(submit))
 
     async def read(
@@ -360,6 +386,13 @@ class Node:
         self._requests.tick(passed.ticks)
         self._leases.tick(passed.ticks + passed.missed_ticks)
 
+    def _pace(self) -> None:
+        """Decide how much may be proposed until the next tick, and tell the peers if this node is busy."""
+        now_s = self._loop.time()
+        self._requests.pace(now_s, members=len(self.members))
+        strain = 0.0 if self._monitor is None else self._monitor.judge.recent_strain
+        self.peer_loads.report(now_s, backlog_s=self.pacer.reported_backlog_s, strain=strain)
+
     def _spare_ticks(self) -> int:
         """Number of ticks for which this node can sleep unless an event arrives earlier."""
         if self._ticker.is_planned and self._raft.role is not RoleName.LEADER:
@@ -380,9 +413,9 @@ class Node:
         self.health = self._monitor.look(
             self._raft, apply_queued_index=self._applier.given_index, loop_lag_s=loop_lag_s
         )
+        self._raft.set_severity(self.peer_loads.severity_for_raft(self.health.severity, self._monitor.judge.strain))
         if self.health.severity is before.severity:
             return
-        self._raft.set_severity(self.health.severity)
         reasons = "; ".join(self.health.reasons)
         self.flight.note("health", severity=self.health.severity.name.lower(), reasons=reasons)
         log.warning("this node is %s%s", self.health.severity.name.lower(), f": {reasons}" if reasons else " again")
@@ -399,6 +432,8 @@ class Node:
                 self._tick(passed)
             while (event := self.inbox.take()) is not None:
                 self._handle(event)
+            if passed is not None:
+                self._pace()  # After the events, because they report what was applied meanwhile.
             self._requests.propose_queued()
             while self._raft.has_ready():
                 self._carry_out(self._raft.ready())
@@ -418,7 +453,8 @@ class Node:
                 self.flight.heard(event.messages)
                 self._commit_notifier.received(event.messages)
                 for message in event.messages:
-                    self._raft.step(message)
+                    if not (self.pacer.is_full and isinstance(message, AppendRequest) and message.entries):
+                        self._raft.step(message)
             case Saved():
                 self._saves.saved(event.mark)
                 self._raft.saved(event.mark)
@@ -426,8 +462,10 @@ class Node:
                 event.hand_over()
             case JobDone():
                 event.done(event.result)
-            case Applied(index, batches, members_changed, clock):
+            case Applied(index, batches, members_changed, clock, took_s):
+                unapplied_bytes = self._raft.unapplied_bytes
                 self._raft.applied(index)
+                self.pacer.applied(unapplied_bytes - self._raft.unapplied_bytes, took_s)
                 self._leases.applied(clock)
                 self._requests.applied(batches)
                 if members_changed:
@@ -441,7 +479,11 @@ class Node:
             case Durable(index, bytes_on_disk, bytes_in_use):
                 self._durable_index, self.bytes_on_disk, self.bytes_in_use = index, bytes_on_disk, bytes_in_use
                 self._compact_log()
+            case PeerLoad(node, backlog_s):
+                self.pacer.peer_reported(node, backlog_s, self._loop.time())
+                self.peer_loads.received(event)
             case PeerConnected(node):
+                self.peer_loads.connected(node)
                 self.flight.peer_connected(node)
                 self._raft.peer_connected(node)
                 if node == self._raft.leader:

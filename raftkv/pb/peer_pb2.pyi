@@ -70,7 +70,7 @@ class ChangeMembersResponse(_message.Message):
     def __init__(self, done: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., failure: _Optional[_Union[_store_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("hello", "messages", "data_refused", "removed", "too_old", "claim", "diverged", "packed")
+    __slots__ = ("hello", "messages", "data_refused", "removed", "too_old", "claim", "diverged", "packed", "load")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     DATA_REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -79,6 +79,7 @@ class Frame(_message.Message):
     CLAIM_FIELD_NUMBER: _ClassVar[int]
     DIVERGED_FIELD_NUMBER: _ClassVar[int]
     PACKED_FIELD_NUMBER: _ClassVar[int]
+    LOAD_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     messages: _containers.RepeatedCompositeFieldContainer[Message]
     data_refused: str
@@ -87,7 +88,16 @@ class Frame(_message.Message):
     claim: Claim
     diverged: str
     packed: bytes
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ...) -> None: ...
+    load: Load
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., load: _Optional[_Union[Load, _Mapping]] = ...) -> None: ...
+
+class Load(_message.Message):
+    __slots__ = ("backlog_ms", "strain_percent")
+    BACKLOG_MS_FIELD_NUMBER: _ClassVar[int]
+    STRAIN_PERCENT_FIELD_NUMBER: _ClassVar[int]
+    backlog_ms: int
+    strain_percent: int
+    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data")

@@ -328,6 +328,12 @@ class Raft:
         return self._state.log.applied_index
 
     @property
+    def unapplied_bytes(self) -> int:
+        """Total size of the entries that are committed but not applied."""
+        log = self._state.log
+        return log.bytes_between(log.applied_index, log.commit_index)
+
+    @property
     def last_index(self) -> int:
         return self._state.log.last_index
 

@@ -258,6 +258,7 @@ class Server:
         )
         self._opened.push_async_callback(self._transport.close)
         self.node.on_new_term = self._transport.announce
+        self.node.peer_loads.send = self._transport.send_load
         versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,

@@ -49,6 +49,15 @@ class PeerDead:
 
 
 @immutable
+class PeerLoad:
+    """How busy a member is; see `raftkv.node.pacing` and `raftkv.node.health.peer_loads`."""
+
+    node: NodeId
+    backlog_s: float
+    strain: float
+
+
+@immutable
 class DataRefused:
     """A peer refuses this node, because this node's data was lost or replaced."""
 
@@ -77,5 +86,14 @@ class TransportFailed:
 
 
 TransportEvent = (
-    Received | SnapshotReceived | PeerConnected | PeerLost | PeerDead | DataRefused | TooOld | Removed | TransportFailed
+    Received
+    | SnapshotReceived
+    | PeerConnected
+    | PeerLost
+    | PeerDead
+    | PeerLoad
+    | DataRefused
+    | TooOld
+    | Removed
+    | TransportFailed
 )

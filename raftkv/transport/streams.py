@@ -22,6 +22,7 @@ from raftkv.transport.events import (
     DataRefused,
     PeerConnected,
     PeerDead,
+    PeerLoad,
     PeerLost,
     Received,
     Removed,
@@ -285,6 +286,8 @@ class Streams:
             link.claim = frame.claim
             if not self._compare(link, stream):
                 return []
+        if frame.HasField("load"):
+            self._report(PeerLoad(link.node, frame.load.backlog_ms / 1000, frame.load.strain_percent / 100))
         messages = []
         for pb in frame.messages:
             message = wire.decode_message(pb)

@@ -28,7 +28,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
-from raftkv.transport.events import Removed, SnapshotReceived, TransportEvent, TransportFailed
+from raftkv.transport.events import PeerLoad, Removed, SnapshotReceived, TransportEvent, TransportFailed
 from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
 from raftkv.transport.link import PeerAddress, PeerLink, PeerTraffic
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -174,6 +174,16 @@ class PeerTransport:
     def announce(self) -> None:
         """Send this member's claim to all connected peers, ahead of queued messages."""
         self._streams.announce(list(self._links.values()))
+
+    def send_load(self, load: PeerLoad) -> None:
+        """Send this member's load to all connected peers, ahead of queued messages. Earlier releases ignore it."""
+        backlog_ms, strain_percent = (
+            min(round(value), 2**32 - 1) for value in (1000 * load.backlog_s, 100 * load.strain)
+        )
+        frame = peer_pb2.Frame(load=peer_pb2.Load(backlog_ms=backlog_ms, strain_percent=strain_percent))
+        for link in self._links.values():
+            if link.stream is not None and link.claim is not None:
+                link.stream.send(frame.SerializeToString())
 
     def _start(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         task = asyncio.create_task(work, name=name)

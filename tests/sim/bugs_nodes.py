@@ -13,9 +13,9 @@ from raftkv.node import recovery
 from raftkv.node.compaction import LogRetention
 from raftkv.node.early_acks import PutForecast
 from raftkv.node.node import Node
-from raftkv.node.requests import requests
 from raftkv.node.requests.proposals import Batch, Proposals
 from raftkv.node.requests.reads import Reads
+from raftkv.node.requests.requests import Requests
 from raftkv.node.saves import SaveQueue
 from raftkv.pb import store_pb2
 from raftkv.state.machine import StateMachine, application, snapshot, state_machine
@@ -216,11 +216,11 @@ def answer_goes_to_whoever_waits_longest(plant: Planter) -> None:
 
 @bug(53, tier=2, seed=1)
 def timeout_is_reported_as_a_failure(plant: Planter) -> None:
-    def expire(submission: Any) -> None:
+    def expire(_self: Requests, submission: Any) -> None:
         if not submission.future.done():
             submission.future.set_exception(Unavailable(TIMED_OUT, outcome=Outcome.NOT_APPLIED))
 
-    plant(requests, "_expire", expire)
+    plant(Requests, "_expire", expire)
 
 
 @bug(50, tier=2)

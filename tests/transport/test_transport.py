@@ -28,6 +28,7 @@ from raftkv.transport.dialing import STREAM_PATH
 from raftkv.transport.events import (
     DataRefused,
     PeerDead,
+    PeerLoad,
     PeerLost,
     Received,
     SnapshotReceived,
@@ -50,6 +51,7 @@ class Peer:
     cluster_id: int = 7
     received: list[Message] = field(default_factory=list)
     snapshots: list[tuple[InstallSnapshot, Path]] = field(default_factory=list)
+    loads: list[PeerLoad] = field(default_factory=list)
     lost: list[int] = field(default_factory=list)
     dead: list[int] = field(default_factory=list)
     disowned: list[str] = field(default_factory=list)
@@ -79,6 +81,8 @@ class Peer:
                 self.received.extend(messages)
             case SnapshotReceived(message, path):
                 self.snapshots.append((message, path))
+            case PeerLoad():
+                self.loads.append(event)
             case PeerLost(node):
                 self.lost.append(node)
             case PeerDead(node):
@@ -160,6 +164,15 @@ async def test_a_repeated_message_arrives_as_often_as_it_was_sent(tmp_path: Path
         await eventually(lambda: len(two.received) == len(sent))
 
     assert two.received == sent
+
+
+async def test_a_load_reaches_the_peers(tmp_path: Path) -> None:
+    async with peers(tmp_path) as (one, two):
+        await connected(one, two)
+        one.transport.send_load(PeerLoad(1, backlog_s=0.25, strain=1e12))
+        await eventually(lambda: two.loads)
+
+    assert two.loads == [PeerLoad(1, backlog_s=0.25, strain=(2**32 - 1) / 100)]
 
 
 async def test_a_handshake_exchanges_the_identity_of_the_data(tmp_path: Path) -> None:

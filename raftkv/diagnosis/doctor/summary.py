@@ -8,7 +8,7 @@ import re
 from dataclasses import replace
 from typing import Any
 
-from raftkv.diagnosis.doctor import lineage, machines, members, overdue, quorum, spares, tie_breaker
+from raftkv.diagnosis.doctor import lineage, machines, members, overdue, overload, quorum, spares, tie_breaker
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
@@ -45,7 +45,7 @@ def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [
         finding
-        for part in (lineage, quorum, tie_breaker, spares, members, machines, overdue)
+        for part in (lineage, quorum, tie_breaker, spares, members, overload, machines, overdue)
         for finding in part.findings(cluster)
     ]
     if not cluster.has_quorum:
@@ -113,6 +113,8 @@ def _reported(cluster: Cluster, report: NodeReport) -> dict[str, Any]:
         "reads": load.ranges,
         "txns": load.txns,
         "pending": load.proposals_pending,
+        "backlog_ms": round(report.pacing.backlog * 1000),
+        "slows_writes": report.header.member_id in overload.slowing_members(cluster),
         "watches": load.watches,
         "watches_behind": load.watches_behind,
         "links": {

@@ -10,7 +10,16 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Protocol, TypeVar
 
-from raftkv.errors import STOPPED, DeadlineExceeded, Outcome, RequestError, Unavailable, Unimplemented
+from raftkv.errors import (
+    STOPPED,
+    TOO_MANY_REQUESTS,
+    Code,
+    DeadlineExceeded,
+    Outcome,
+    RequestError,
+    Unavailable,
+    Unimplemented,
+)
 from raftkv.net.grpc_messages import (
     HEADERS,
     PREFIX_BYTES,
@@ -46,6 +55,7 @@ STALLED_S: Final = 30.0
 client, because its host acknowledges the data.
 """
 _OK: Final = Envelope(HEADERS, TRAILERS_OK)
+_REFUSED: Final = HEADERS + trailers(Code.RESOURCE_EXHAUSTED, TOO_MANY_REQUESTS, Outcome.NOT_APPLIED)
 
 
 async def _given(response: list[bytes], _call: Call) -> Response:
@@ -80,6 +90,7 @@ class CallHeaders:
             self.metadata = metadata_of(fields)
         except RequestError as error:
             self.rpc, self.refusal = None, error
+        self.admit = None if self.rpc is None else self.rpc.admit
         self.takes_stream = self.rpc is not None and self.rpc.streaming is not None
 
 
@@ -108,6 +119,29 @@ class GrpcPort(Port, Protocol):
     def leave(self, call: GrpcCall) -> None: ...
 
     def unread(self, more: int) -> None: ...
+
+
+class RefusedCall(Served):
+    """A call that `Rpc.admit` has refused. Its request is discarded, and it needs neither a timer nor a task."""
+
+    __slots__ = ()
+
+    def __init__(self, port: Port, number: int) -> None:
+        super().__init__(port.carrier, number)
+        self._port = port
+        self.task = None
+
+    def received(self, piece: bytes, is_last: bool) -> None:
+        if is_last:
+            self.carrier.end(self, _REFUSED)
+        else:
+            self.taken(len(piece))
+
+    def lost(self) -> None:
+        """Do nothing, because the call has no work in progress."""
+
+    def cut_off(self) -> None:
+        self.carrier.end(self, _REFUSED)
 
 
 class GrpcCall(Served):

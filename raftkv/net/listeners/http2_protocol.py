@@ -16,7 +16,7 @@ from raftkv.net.http2 import Connection, Http2Error, Limits, Stream
 from raftkv.net.http2.fields import RequestHead
 from raftkv.net.listeners.closing import close
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
-from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX, CallHeaders, GrpcCall
+from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX, CallHeaders, GrpcCall, RefusedCall
 from raftkv.net.listeners.http2_exchange import CONTINUE, Http2Exchange, awaits_continue
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.served import Served
@@ -186,13 +186,13 @@ class Http2Protocol(asyncio.Protocol):
 
     def _accept(self, _connection: Connection, number: int, head: RequestHead) -> Stream:
         if head is self._last_head:
-            return GrpcCall(self, number, self._last_headers)
+            return self._call(number, self._last_headers)
         path, content_type = head.path.decode("latin-1"), dict(head.fields).get(b"content-type", b"")
         if head.method == b"POST" and is_grpc(content_type):
             headers = CallHeaders(path, head.fields, self._rpcs, message_bytes_max=self._message_bytes_max)
             if headers.rpc is not None and headers.rpc.raw is not None:
                 return headers.rpc.raw(self, number)
-            call = GrpcCall(self, number, headers)
+            call = self._call(number, headers)
             if awaits_continue(head.fields):
                 self.carrier.begin(call, CONTINUE)
             else:
@@ -206,6 +206,11 @@ class Http2Protocol(asyncio.Protocol):
         exchange = Http2Exchange(self, number, head)
         exchange.begin_answer(answer)
         return exchange
+
+    def _call(self, number: int, headers: CallHeaders) -> Served:
+        if headers.admit is None or headers.admit(self.name):
+            return GrpcCall(self, number, headers)
+        return RefusedCall(self, number)
 
     def begin(self, call: GrpcCall) -> None:
         """Execute a gRPC call. If the client reads its responses too slowly, the call waits before it is executed."""

@@ -55,6 +55,9 @@ class PendingCall(Protocol):
     def deadline(self) -> float | None: ...
 
     @property
+    def connection(self) -> str: ...
+
+    @property
     def identity(self) -> Identity | None: ...
 
     @property
@@ -101,6 +104,7 @@ class Rpc:
     Attributes:
         gathered: optional handler that executes most requests in batches, which is cheaper than `unary`, or than
             `streaming` for calls with one request.
+        admit: takes the name of a connection, and returns False if a call must be refused unread because of overload.
         message_bytes_max: maximum size of a gRPC request; None: the maximum of the port.
     """
 
@@ -111,4 +115,5 @@ class Rpc:
     many: ServerStreamHandler | None = None
     streaming: Streaming | None = None
     raw: Raw | None = None
+    admit: Callable[[str], bool] | None = None
     message_bytes_max: int | None = None

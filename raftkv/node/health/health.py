@@ -7,7 +7,8 @@
 
 A leader can fail without dying: its process sends heartbeats, but its disk hangs. Every node therefore judges its own
 health, and reports it with each heartbeat response. A leader transfers leadership to a follower that is healthier
-(`raftkv.raft.leader`). If all nodes are equally unhealthy, as with a shared disk, it stays.
+(`raftkv.raft.leader`). It stays if all nodes are equally unhealthy, as with a shared disk, or almost as slow as it
+(`peer_loads`).
 
 A node is unhealthy as soon as it has one of these problems, and healthy again only after `recovery_s` without any, so
 that leadership does not move back and forth.
@@ -83,6 +84,15 @@ class HealthJudge:
         self._late_ticks: deque[float] = deque()
         self._health = Health()
         self._sick_at = 0.0
+        self.strain = 0.0
+        """The longest stall in the last sample, as a multiple of its watchdog's limit."""
+        self._strains: deque[tuple[float, float]] = deque()
+        """Time and strain of each sample within `recovery_s` that no later sample has exceeded."""
+
+    @property
+    def recent_strain(self) -> float:
+        """The highest strain within `recovery_s`."""
+        return self._strains[0][1] if self._strains else 0.0
 
     @property
     def health(self) -> Health:
@@ -90,6 +100,7 @@ class HealthJudge:
 
     def observe(self, signs: HealthSample, now_s: float) -> Health:
         """Return the node's health after this sample. Call it at every tick, with the time of a monotonic clock."""
+        self._measure_strain(signs, now_s)
         found = self._symptoms(signs, now_s)
         if found:
             self._sick_at = now_s
@@ -99,6 +110,20 @@ class HealthJudge:
         elif self._health.severity and now_s - self._sick_at >= self._watchdogs.recovery_s:
             self._health = Health()
         return self._health
+
+    def _measure_strain(self, signs: HealthSample, now_s: float) -> None:
+        dogs, strains = self._watchdogs, self._strains
+        write_s = max(signs.log_write_s, signs.space_look_s)
+        stuck = max(_multiple(write_s, dogs.fsync_s), _multiple(signs.apply_wait_s, dogs.apply_s))
+        late = _multiple(signs.loop_lag_s, dogs.loop_s)
+        self.strain = max(stuck, late)
+        # A single pause of the process, however long, does not make a node unfit to lead.
+        strain = max(stuck, min(late, 1.0))
+        while strains and strains[-1][1] <= strain:
+            strains.pop()
+        strains.append((now_s, strain))
+        while strains[0][0] < now_s - dogs.recovery_s:
+            strains.popleft()
 
     def _symptoms(self, signs: HealthSample, now_s: float) -> list[tuple[Severity, str]]:
         dogs = self._watchdogs
@@ -122,3 +147,7 @@ class HealthJudge:
         while late and late[0] < now_s - LAGS_WINDOW_S:
             late.popleft()
         return len(late) >= LAGS_MIN
+
+
+def _multiple(duration_s: float, limit_s: float) -> float:
+    return duration_s / limit_s if limit_s else 0.0

@@ -77,7 +77,7 @@ class HealthMonitor:
         log_write_since: Callable[[], float | None],
         space: DiskSpace | None = None,
     ) -> None:
-        self._watch = HealthJudge(watchdogs)
+        self.judge = HealthJudge(watchdogs)
         self._clock = clock
         self._log_write_since = log_write_since
         self._space = space
@@ -87,7 +87,7 @@ class HealthMonitor:
     @property
     def health(self) -> Health:
         """The result of the last health check of this node."""
-        return self._watch.health
+        return self.judge.health
 
     @property
     def is_watching(self) -> bool:
@@ -114,7 +114,7 @@ class HealthMonitor:
             disk_free_bytes=space.free_bytes if space else None,
             space_look_s=_age(space.look_since(), now) if space else 0.0,
         )
-        return self._watch.observe(signs, now)
+        return self.judge.observe(signs, now)
 
 
 def _age(since: float | None, now: float) -> float:

@@ -14,20 +14,21 @@ therefore begin at the start time in microseconds, so that new batches are not m
 
 from __future__ import annotations
 
-import asyncio
-from collections import deque
+import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import groupby
 from typing import Any
 
-from raftkv.errors import LEADER_CHANGED, TOO_MANY_REQUESTS, Outcome, ResourceExhausted, Unavailable
-from raftkv.node.requests.deadlines import Reply
+from raftkv.errors import LEADER_CHANGED, Outcome, Unavailable
+from raftkv.node.requests.admission import Admission
+from raftkv.node.requests.write_queue import Submission, WriteQueue
 from raftkv.pb import store_pb2
 from raftkv.pb.varint import rare_varint
 from raftkv.raft.types import NodeId, Proposal
-from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.auth import NOBODY
 
 BATCH_BYTES_MAX = 1024 * 1024
 BATCH_COMMANDS_MAX = 4096
@@ -41,35 +42,24 @@ BATCHES_AT_ONCE = 2
 this makes batches larger, and gave a sixth more unary puts per second than a value of eight. On a slow network, a new
 command waits for the next tick, and not for the results of earlier batches.
 """
-QUEUE_BYTES_MAX = 64 * 1024 * 1024
-"""A request that does not fit into the queue fails with ResourceExhausted, unless the queue is empty."""
 _NUMBERS = b"\x18%b\x20%b"
 """The fields `sequence` and `settled_below` of a `CommandBatch`."""
 
 
-@dataclass(slots=True, eq=False)
-class Submission:
-    """The commands of one caller, and the future that receives the responses."""
-
-    commands: bytes
-    """The commands, serialized as one or more occurrences of field 15 of a `CommandBatch` message."""
-    count: int
-    future: asyncio.Future[Sequence[Any]] | Reply
-    caller: Caller = NOBODY
-    operations: int = 0
-    """If the command is a txn, the number of its operations; for other commands 0 or 1."""
-    was_proposed: bool = False
-
-    @property
-    def weight(self) -> int:
-        return max(self.count, self.operations)
-
-
-@dataclass(slots=True)
+@dataclass
 class Batch:
     sequence: int
     proposal: Proposal
     submissions: list[Submission] = field(default_factory=list)
+    count: int = 0
+
+    @cached_property
+    def connections(self) -> Counter[str]:
+        """The number of commands of each connection."""
+        counts: Counter[str] = Counter()
+        for submission in self.submissions:
+            counts[submission.connection] += submission.count
+        return counts
 
     @property
     def is_abandoned(self) -> bool:
@@ -83,9 +73,8 @@ class Proposals:
         self.origin = origin
         self.incarnation = incarnation
         self._head = batch_head((origin, incarnation))
-        self.queue: deque[Submission] = deque()
-        """Submissions that wait to be proposed, oldest first."""
-        self._queue_bytes = 0
+        self.queue = WriteQueue()
+        self.admission = Admission(self.counts)
         self._in_flight: dict[int, Batch] = {}
         self._given_up: dict[int, Batch] = {}
         """Recent batches whose callers have received errors, but which might still be applied (`LateResult`)."""
@@ -106,37 +95,64 @@ class Proposals:
         """Number of commands that callers have submitted, and that have no response yet."""
         return len(self.queue) + sum(len(batch.submissions) for batch in self._in_flight.values())
 
-    def submit(self, submission: Submission) -> None:
-        """Queue a submission. Raises ResourceExhausted if the queue is full."""
-        if self.queue and self._queue_bytes + len(submission.commands) > QUEUE_BYTES_MAX:
-            raise ResourceExhausted(TOO_MANY_REQUESTS)
-        self.queue.append(submission)
-        self._queue_bytes += len(submission.commands)
+    def counts(self) -> Counter[str]:
+        """Return the number of each connection's commands that have no response yet."""
+        counts = self.queue.counts()
+        for batch in self._in_flight.values():
+            counts.update(batch.connections)
+        return counts
+
+    @property
+    def commands_count(self) -> int:
+        return self.queue.count + sum(batch.count for batch in self._in_flight.values())
+
+    def submit(self, submission: Submission, *, is_urgent: bool = False) -> None:
+        """Queue a submission. Raises ResourceExhausted if the queue is full.
+
+        An urgent submission goes before all others, and is never refused. The caller must bound their number.
+        """
+        queue = self.queue
+        if is_urgent:
+            queue.add_first(submission, is_quiet=False)
+            return
+        queue.check_room(submission)
+        if queue.is_crowded and queue.may_go_first(submission) and not self._has_in_flight(submission.connection):
+            queue.add_first(submission, is_quiet=True)
+        else:
+            queue.add(submission)
+
+    def _has_in_flight(self, connection: str) -> bool:
+        return any(connection in batch.connections for batch in self._in_flight.values())
 
     def tick(self) -> None:
         """Allow one more batch beyond `BATCHES_AT_ONCE`."""
         self._may_overlap = True
 
-    def next_batch(self) -> Batch | None:
-        """Remove and return the next batch; None if nothing is queued, or enough batches are in progress."""
-        if not self.queue or len(self._in_flight) >= BATCHES_IN_FLIGHT_MAX:
+    def next_batch(self, allowance_bytes: float = math.inf) -> Batch | None:
+        """Remove and return the next batch; None if nothing is queued, or enough batches are in progress.
+
+        The batch ends as soon as it has used up `allowance_bytes`. Submissions that go first need no allowance, and one
+        more batch is reserved for them.
+        """
+        queue, in_flight_count = self.queue, len(self._in_flight)
+        if in_flight_count >= BATCHES_IN_FLIGHT_MAX:
+            allowance_bytes = 0
+        if in_flight_count > BATCHES_IN_FLIGHT_MAX or not (queue.first or (allowance_bytes > 0 and queue)):
             return None
-        if len(self._in_flight) >= BATCHES_AT_ONCE and self._queue_bytes < BATCH_BYTES_MAX:
+        if in_flight_count >= BATCHES_AT_ONCE and queue.bytes < BATCH_BYTES_MAX:
             if not self._may_overlap:
                 return None
             self._may_overlap = False
         submissions: list[Submission] = []
         chunks: list[bytes] = [b""]
-        size = weight = 0
+        size = weight = count = 0
         has_users = False
-        while self.queue:
-            first = self.queue[0]
+        while (queue.first or size < allowance_bytes) and (first := queue.peek()) is not None:
             if submissions and (
                 size + len(first.commands) > BATCH_BYTES_MAX or weight + first.weight > BATCH_COMMANDS_MAX
             ):
                 break
-            self.queue.popleft()
-            self._queue_bytes -= len(first.commands)
+            queue.pop()
             # The caller has stopped waiting before the command was proposed, so skip the command.
             if first.future.done():
                 continue
@@ -145,6 +161,7 @@ class Proposals:
             chunks.append(first.commands)
             size += len(first.commands)
             weight += first.weight
+            count += first.count
             has_users = has_users or first.caller is not NOBODY
         if not submissions:
             return None
@@ -153,7 +170,7 @@ class Proposals:
         chunks[0] = self._head + _NUMBERS % (rare_varint(sequence), rare_varint(min(self._in_flight, default=sequence)))
         if has_users:
             chunks[0] += store_pb2.CommandBatch(callers=_callers(submissions)).SerializeToString()
-        batch = Batch(sequence, Proposal(b"".join(chunks)), submissions)
+        batch = Batch(sequence, Proposal(b"".join(chunks)), submissions, count)
         self._in_flight[sequence] = batch
         return batch
 
@@ -162,10 +179,9 @@ class Proposals:
         assert batch.sequence == self._next_sequence - 1, f"batch {batch.sequence} is not the newest"
         del self._in_flight[batch.sequence]
         self._next_sequence -= 1
-        for submission in reversed(batch.submissions):
+        for submission in batch.submissions:
             submission.was_proposed = False
-            self.queue.appendleft(submission)
-            self._queue_bytes += len(submission.commands)
+        self.queue.put_back(batch.submissions)
 
     def unresolved(self) -> Iterator[Batch]:
         """Batches in progress, oldest first. Batches whose callers have all stopped waiting are removed."""
@@ -198,6 +214,7 @@ class Proposals:
             self._drop_given_up()
         if batch is None:
             return False
+        self.admission.ended(batch.count)
         position = 0
         for submission in batch.submissions:
             if not submission.future.done():
@@ -212,9 +229,8 @@ class Proposals:
 
     def fail_all(self, message: str, *, proposed: Outcome = Outcome.UNKNOWN) -> None:
         """Fail all submissions: proposed ones with the outcome `proposed`, the others with NOT_APPLIED."""
-        in_flight, queue = self._in_flight, self.queue
         # The queue is emptied first, because a caller whose request fails might immediately send the next request.
-        self._in_flight, self.queue, self._queue_bytes = {}, deque(), 0
+        in_flight, self._in_flight, queue = self._in_flight, {}, self.queue.take_all()
         for batch in in_flight.values():
             self._give_up(batch)
             for submission in batch.submissions:

@@ -24,11 +24,13 @@ from raftkv.errors import (
     ResourceExhausted,
     Unavailable,
 )
+from raftkv.node.pacing import Pacer
 from raftkv.node.ports import ApplierPort
 from raftkv.node.requests.deadlines import Deadlines, Reply
-from raftkv.node.requests.proposals import Proposals, Submission
+from raftkv.node.requests.proposals import Proposals
 from raftkv.node.requests.reads import Read, Reads, run_jobs
 from raftkv.node.requests.retry_timer import RetryTimer
+from raftkv.node.requests.write_queue import Submission
 from raftkv.raft import ProposalDropped, Raft, ReadState, RoleName
 from raftkv.raft.types import NO_NODE
 from raftkv.state.auth import Caller
@@ -52,6 +54,7 @@ class Requests:
     def __init__(
         self,
         raft: Raft,
+        pacer: Pacer,
         *,
         incarnation: int,
         repropose_ticks: int,
@@ -61,9 +64,12 @@ class Requests:
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._raft = raft
+        self._pacer = pacer
         self._wake = wake
         self._wake_now = wake_now
         self._proposals = Proposals(raft.node_id, incarnation, first_sequence)
+        self.queue = self._proposals.queue
+        self.admission = self._proposals.admission
         self._reads = Reads(first_context=incarnation << CONTEXT_BITS)
         self._retry_timer = RetryTimer(repropose_ticks)
         self._deadlines = Deadlines(self._loop)
@@ -89,6 +95,8 @@ class Requests:
         caller: Caller,
         timeout_s: float,
         operations: int = 0,
+        connection: str = "",
+        is_urgent: bool = False,
     ) -> Reply:
         """Like `Node.submit`, but pass the responses or the error to `respond`, possibly before this call returns."""
 
@@ -98,14 +106,14 @@ class Requests:
 
         deadline = self._deadlines.add(timeout_s)
         reply = Reply(count_and_respond, deadline)
-        submission = Submission(commands, count, reply, caller, operations)
-        deadline[reply] = lambda: _expire(submission)
+        submission = Submission(commands, count, reply, caller, operations, connection)
+        deadline[reply] = lambda: self._expire(submission)
         wake = self._wake_now if self.is_idle else self._wake
         if self._has_stopped or self._is_refusing:
             reply.set_exception(self._refusal())
             return reply
         try:
-            self._proposals.submit(submission)
+            self._proposals.submit(submission, is_urgent=is_urgent or caller.is_node)
         except ResourceExhausted as error:
             reply.set_exception(error)
         else:
@@ -162,6 +170,12 @@ class Requests:
         self._has_stopped = True
         self.fail_all(message)
 
+    def _expire(self, submission: Submission) -> None:
+        if not submission.future.done():
+            self.admission.expired()
+            outcome = Outcome.UNKNOWN if submission.was_proposed else Outcome.NOT_APPLIED
+            submission.future.set_exception(Unavailable(TIMED_OUT, outcome=outcome))
+
     def _refusal(self) -> Unavailable:
         return Unavailable(STOPPED if self._has_stopped else NO_LEADER, outcome=Outcome.NOT_APPLIED)
 
@@ -175,19 +189,27 @@ class Requests:
             # Only the requests of followers can get lost, because they are sent to the leader over the network.
             self.retry_unresolved()
 
+    def pace(self, now_s: float, *, members: int) -> None:
+        """Decide how much is accepted and proposed until the next tick."""
+        raft, pacer, queue = self._raft, self._pacer, self.queue
+        self.admission.tick(now_s, count=self._proposals.commands_count, has_leader=raft.leader != NO_NODE)
+        queue.tick(now_s, is_paced=pacer.slowed_by != NO_NODE or self.admission.is_busy)
+        pacer.update(now_s, waiting_bytes=raft.unapplied_bytes, members=members, has_queued=bool(queue.standing_s))
+
     def propose_queued(self) -> None:
         """Pass the requests that wait in the queue to the Raft core."""
         if not (self._proposals.queue or self._reads.waiting):
             return
         if self._is_leader_awaited or self._raft.leader == NO_NODE:
             return
-        while (batch := self._proposals.next_batch()) is not None:
+        while (batch := self._proposals.next_batch(self._pacer.allowance_bytes)) is not None:
             try:
                 self._raft.propose([batch.proposal])
             except ProposalDropped:
                 self._proposals.put_back(batch)
                 self._is_leader_awaited = True
                 return
+            self._pacer.proposed(len(batch.proposal.data))
             if self._proposals.in_flight_count == 1:
                 self._retry_timer.reset()
         context = self._reads.next_round()
@@ -261,12 +283,6 @@ class Requests:
                 is_short=all(read.is_short for read in reads),
                 is_local=is_local,
             )
-
-
-def _expire(submission: Submission) -> None:
-    if not submission.future.done():
-        outcome = Outcome.UNKNOWN if submission.was_proposed else Outcome.NOT_APPLIED
-        submission.future.set_exception(Unavailable(TIMED_OUT, outcome=outcome))
 
 
 def _time_out(reply: Reply) -> None:

@@ -6,6 +6,8 @@
 
 No call waits for later calls: a group consists of the calls that arrive, on any connection, in one iteration of the
 event loop. With grouping, most of the cost of a call is receiving and sending its bytes.
+
+While writes wait in a crowded queue, connections take turns there, so each connection's writes form their own group.
 """
 
 from __future__ import annotations
@@ -37,10 +39,12 @@ GRAIN_S: Final = 0.01
 """Calls of one user can be in the same group if their deadlines differ by less than this time."""
 
 T = TypeVar("T")
-_Key = tuple[Caller, int | None, type]
+_Key = tuple[Caller, int | None, type, str]
 """Calls in a group have the same caller, nearly the same deadline, and the same type of request. The type separates
-reads from writes, so that reads do not wait for writes.
+reads from writes, so that reads do not wait for writes. The last part is their connection, or `SEVERAL`.
 """
+SEVERAL: Final = "*"
+"""Stands for the connection of a group whose calls can come from any connection."""
 
 Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
 """Answers the calls of a group that have no response yet. A sequence of n responses answers the first n of them, in
@@ -55,6 +59,7 @@ class Together(Generic[T]):
     requests: Sequence[T]
     caller: Caller
     hold_s: float
+    connection: str = SEVERAL
 
 
 @immutable(kw_only=True)
@@ -67,12 +72,14 @@ class GroupHandler(Generic[T]):
         carry_out: processes the converted requests, and responds to them at once or later.
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
+        writes: whether the requests can be writes of clients, which wait in the node's queue.
     """
 
     prepare: Callable[[Any], T | None]
     carry_out: Callable[[Together[T], Respond], None]
     prepare_plain: Callable[[bytes], T | None] = lambda _: None
     request_bytes_max: int = sys.maxsize
+    writes: bool = False
 
 
 def in_tasks(
@@ -123,14 +130,21 @@ class CallGroups(Generic[T]):
 
     Args:
         hold_s: returns the timeout, in seconds, of a call with a given deadline.
+        is_crowded: returns whether writes wait in a crowded queue.
     """
 
     def __init__(
-        self, handler: GroupHandler[T], counts: MethodCounts, *, hold_s: Callable[[float | None], float]
+        self,
+        handler: GroupHandler[T],
+        counts: MethodCounts,
+        *,
+        hold_s: Callable[[float | None], float],
+        is_crowded: Callable[[], bool] = lambda: False,
     ) -> None:
         self._carry_out = handler.carry_out
         self._counts = counts
         self._hold_s = hold_s
+        self._is_crowded = is_crowded if handler.writes else lambda: False
         self._loop = asyncio.get_running_loop()
         self._groups: dict[_Key, _Group[T]] = {}
         self._under_way = 0
@@ -141,11 +155,12 @@ class CallGroups(Generic[T]):
 
     def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:
         """Add a call to a group, which is processed and answered soon."""
+        connection = call.connection if self._is_crowded() else SEVERAL
         if self._is_lone and not self._under_way and not self._groups:
-            self._serve(_Group([request], [call], size), caller)
+            self._serve(_Group([request], [call], size), caller, connection)
             return
         deadline = call.deadline
-        key = (caller, None if deadline is None else int(deadline / GRAIN_S), type(request))
+        key = (caller, None if deadline is None else int(deadline / GRAIN_S), type(request), connection)
         group = self._groups.get(key)
         if group is None or len(group.calls) >= CALLS_MAX or group.bytes + size > BYTES_MAX:
             group = self._groups[key] = _Group([request], [call], size)
@@ -168,13 +183,13 @@ class CallGroups(Generic[T]):
     def _serve_waiting(self, group: _Group[T], key: _Key) -> None:
         if self._groups.get(key) is group:
             del self._groups[key]
-        self._serve(group, key[0])
+        self._serve(group, key[0], key[3])
 
-    def _serve(self, group: _Group[T], caller: Caller) -> None:
+    def _serve(self, group: _Group[T], caller: Caller, connection: str) -> None:
         count, was_idle = len(group.calls), not self._under_way
         self._under_way += 1
         self._count_started(count)
-        together = Together(group.requests, caller, self._hold_s(group.calls[0].deadline))
+        together = Together(group.requests, caller, self._hold_s(group.calls[0].deadline), connection)
         self._carry_out(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
         self._is_lone = count == 1 and was_idle and self._under_way > 0

@@ -14,7 +14,7 @@ class Context(NamedTuple):
     Attributes:
         caller: user or node whose permissions apply.
         hold_s: timeout in seconds; for a stream, the timeout of each of its requests.
-        address: address of the client, for the audit log.
+        address: name of the client's connection, which is its address.
         common_name: common name in the client's certificate, for the audit log.
     """
 

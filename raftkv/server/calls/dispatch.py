@@ -36,6 +36,7 @@ from raftkv.net.listeners.rpc import (
     parsed,
 )
 from raftkv.node import Node
+from raftkv.pb import paths
 from raftkv.pb.services import Method, methods
 from raftkv.server.auth.access import ACCESS, Access
 from raftkv.server.auth.authentication import Gate
@@ -49,6 +50,10 @@ HOLD_MARGIN_S = 0.02
 STALLED_S = 30.0
 """If a client reads nothing of a long response for this time, the server closes the connection."""
 
+REFUSABLE = frozenset({paths.PUT, paths.TXN, paths.DELETE_RANGE, paths.LEASE_GRANT})
+"""Methods that are refused under overload. Locks, revocations and compactions free resources, and raftkv's own client
+limits its batches itself, so these only wait for their turn.
+"""
 
 Serve = Callable[[Any, Context], Awaitable[Any]]
 """Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
@@ -107,8 +112,9 @@ class Services:
             is_gathered = path in grouped and self._audit is None
             gathered = self._gathered(method, grouped[path], counts) if is_gathered else None
             if path in serve:
+                admit = self._admitting(counts) if path in REFUSABLE else None
                 self.rpcs[path] = Rpc(
-                    method=method, counts=counts, unary=self._unary(method, counts), gathered=gathered
+                    method=method, counts=counts, unary=self._unary(method, counts), gathered=gathered, admit=admit
                 )
             elif path in streams:
                 streaming = self._streaming(streams[path], method, counts)
@@ -129,6 +135,18 @@ class Services:
         assert ACCESS[path] is not Access.BY_KEYS, f"{path} has no user whose permissions can be checked"
         return await self._serve[path](request, Context(THE_NODE, timeout_s))
 
+    def _admitting(self, counts: MethodCounts) -> Callable[[str], bool]:
+        admission = self._node.admission
+
+        def admit(connection: str) -> bool:
+            if admission.admit(connection):
+                return True
+            counts.started += 1
+            counts.handled[Code.RESOURCE_EXHAUSTED] += 1
+            return False
+
+        return admit
+
     def _unary(self, method: Method, counts: MethodCounts) -> Unary:
         serve, parse = self._serve[method.path], method.request_type.FromString
         default_hold_s = math.inf if method.path in self._patient else self._default_hold_s
@@ -146,7 +164,7 @@ class Services:
                     response = await self._noted(method, parsed(parse, raw), call, hold_s)
                 else:
                     caller = gate.find(call, access) or await gate.admit(call, access, hold_s=hold_s)
-                    response = await serve(parsed(parse, raw), Context(caller, hold_s))
+                    response = await serve(parsed(parse, raw), Context(caller, hold_s, call.connection))
             except BaseException as error:
                 handled[_status_of(error)] += 1
                 raise
@@ -186,7 +204,11 @@ class Services:
 
     def _gathered(self, method: Method, handler: GroupHandler[Any], counts: MethodCounts) -> BatchHandler:
         hold_s = partial(_hold_s, now=asyncio.get_running_loop().time, default_s=self._default_hold_s)
-        parse, groups = method.request_type.FromString, CallGroups(handler, counts, hold_s=hold_s)
+        queue = self._node.write_queue
+        parse, groups = (
+            method.request_type.FromString,
+            CallGroups(handler, counts, hold_s=hold_s, is_crowded=lambda: queue.is_crowded),
+        )
         prepare_plain, prepare, request_bytes_max = handler.prepare_plain, handler.prepare, handler.request_bytes_max
         gate, access = self._gate, ACCESS[method.path]
 

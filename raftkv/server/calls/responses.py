@@ -67,7 +67,9 @@ def answered(node: Node, response: Any) -> Any:
 async def submit_command(node: Node, command: store_pb2.Command, context: Context) -> Any:
     """Apply one command, and return its response. If the command was refused, the RequestError is raised."""
     commands = store_pb2.BatchRequest(commands=(command,)).SerializeToString()
-    (answer,) = await node.submit(commands, 1, caller=context.caller, timeout_s=context.hold_s)
+    (answer,) = await node.submit(
+        commands, 1, caller=context.caller, timeout_s=context.hold_s, connection=context.address
+    )
     return answered(node, answer)
 
 
@@ -81,7 +83,14 @@ def submit_all(node: Node, commands: Together[bytes], respond: Respond) -> None:
         respond(serialized(node, answers))
 
     requests = commands.requests
-    node.submit_then(b"".join(requests), len(requests), complete, caller=commands.caller, timeout_s=commands.hold_s)
+    node.submit_then(
+        b"".join(requests),
+        len(requests),
+        complete,
+        caller=commands.caller,
+        timeout_s=commands.hold_s,
+        connection=commands.connection,
+    )
 
 
 def serialized(node: Node, answers: Sequence[Any]) -> list[Any]:

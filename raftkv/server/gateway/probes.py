@@ -40,7 +40,7 @@ class Probes:
         self.health_successes = 0
         self.health_failures = 0
         self._checks: Mapping[str, Mapping[str, Check]] = {
-            "/livez": {"serializable_read": self._serializable_read},
+            "/livez": {"serializable_read": self._is_alive},
             "/readyz": {
                 "data_corruption": self._data_corruption,
                 "serializable_read": self._serializable_read,
@@ -92,6 +92,11 @@ class Probes:
             raise RequestError(f"RANGE ERROR:{error.message}") from None
         for alarm in sorted(alarms - excluded):
             raise RequestError(f"ALARM {alarm}")
+
+    async def _is_alive(self) -> None:
+        """A node that is applying a backlog is alive, although a read would wait. A restart would only set it back."""
+        if not self._node.pacer.is_catching_up:
+            await self._serializable_read()
 
     async def _serializable_read(self) -> None:
         await self._node.read_local(lambda machine: machine.revision, timeout_s=HEALTH_TIMEOUT_S)

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, TypeVar
 
-from raftkv.errors import Code, RequestError
+from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted
 from raftkv.net.grpc_messages import Metadata, TooLarge
 from raftkv.net.listeners.call import Response, whole
 from raftkv.net.listeners.exchange import CLIENT_CLOSED_REQUEST, Exchange, Headers, Identity, phrase_of
@@ -87,6 +87,8 @@ class JsonCall:
 
     async def carry_out(self, rpc: Rpc, request: bytes, requests: Callable[[], AsyncIterator[bytes]]) -> None:
         """Call a gRPC method with `request`, or with all `requests` if it takes a stream. Raises its RequestError."""
+        if rpc.admit is not None and not rpc.admit(self.connection):
+            raise ResourceExhausted(TOO_MANY_REQUESTS)
         if rpc.unary is not None:
             pending = _PendingJsonCall(self)
             is_grouped = self.deadline is None and rpc.gathered is not None and rpc.gathered(request, pending)
@@ -103,6 +105,7 @@ class _PendingJsonCall:
 
     def __init__(self, call: JsonCall) -> None:
         self.deadline = call.deadline
+        self.connection = call.connection
         self.identity = call.identity
         self.metadata = call.metadata
         self.response: asyncio.Future[Response] = asyncio.get_running_loop().create_future()

@@ -76,6 +76,9 @@ OUR_HELP = {
     "raftkv_last_drill_outage_seconds": "Longest time without a write, or without a read, in the last drill.",
     "raftkv_last_backup_timestamp_seconds": "Time of the last snapshot saved from this member; 0 if none is recorded.",
     "raftkv_record_since_timestamp_seconds": "Time of the oldest event in this member's flight record.",
+    "raftkv_apply_backlog_seconds": "Estimated time that this member needs to apply its committed entries.",
+    "raftkv_writes_slowed_seconds_total": "Time in which writes at this member have waited for a member's backlog.",
+    "raftkv_writes_refused_total": "Writes that this member has refused because they would have waited too long.",
     "raftkv_peer_round_trip_seconds": "Shortest round-trip time to another member in the last few minutes.",
     "raftkv_certificate_end_timestamp_seconds": "Expiry time of this member's certificates, by flag and file.",
 }

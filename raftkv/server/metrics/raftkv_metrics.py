@@ -1,4 +1,4 @@
-"""Metrics that etcd does not have: failure tolerance, the last failover, and the last drill."""
+"""Metrics that etcd does not have: failure tolerance, the last failover, overload, and the last drill."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from raftkv.diagnosis.doctor.cluster import TRAILING_ENTRIES, spare_of
@@ -52,6 +52,7 @@ class OwnCollector(Collector):
         yield _gauge("last_drill_timestamp_seconds", self.drill.at if self.drill else 0)
         yield _gauge("last_drill_passed_timestamp_seconds", self.drill.passed_at if self.drill else 0)
         yield _gauge("last_drill_outage_seconds", self.drill.outage_s if self.drill else 0)
+        yield from self._pacing()
         yield self._round_trips()
         yield self._certificate_ends()
 
@@ -70,6 +71,17 @@ class OwnCollector(Collector):
             if named is not None and named.address:
                 family.add_metric((), float(value))
             yield family
+
+    def _pacing(self) -> Iterator[Metric]:
+        node = self._sources.node
+        yield _gauge("apply_backlog_seconds", node.pacer.backlog_s)
+        slowed = _counter("writes_slowed_seconds_total", "member")
+        for member in node.members:
+            slowed.add_metric((node.name_of(member.ID),), node.pacer.slowed_s.get(member.ID, 0.0))
+        yield slowed
+        refused = _counter("writes_refused_total")
+        refused.add_metric((), node.admission.refused_count)
+        yield refused
 
     def _round_trips(self) -> Metric:
         family = _family("peer_round_trip_seconds", "peer")
@@ -92,6 +104,10 @@ def _gauge(name: str, value: float, **labels: str) -> Metric:
 
 def _family(name: str, *labels: str) -> GaugeMetricFamily:
     return GaugeMetricFamily(PREFIX + name, OUR_HELP[PREFIX + name], labels=labels)
+
+
+def _counter(name: str, *labels: str) -> CounterMetricFamily:
+    return CounterMetricFamily(PREFIX + name, OUR_HELP[PREFIX + name], labels=labels)
 
 
 def failures_tolerated(status: RaftStatus, record: TieBreakerRecord | None) -> int:

@@ -141,7 +141,11 @@ class StoreService:
         count = len(request.commands)
         try:
             answers = await self._node.submit(
-                request.SerializeToString(), count, caller=context.caller, timeout_s=context.hold_s
+                request.SerializeToString(),
+                count,
+                caller=context.caller,
+                timeout_s=context.hold_s,
+                connection=context.address,
             )
         except RequestError as error:
             answers = [error] * count
@@ -162,7 +166,12 @@ class StoreService:
         try:
             commands = batch.SerializeToString()
             results = await self._node.submit(
-                commands, len(positions), caller=context.caller, timeout_s=context.hold_s, operations=weight
+                commands,
+                len(positions),
+                caller=context.caller,
+                timeout_s=context.hold_s,
+                operations=weight,
+                connection=context.address,
             )
         except RequestError as error:
             results = [error] * len(positions)

@@ -66,12 +66,15 @@ class KvService:
         submit = partial(submit_all, self._node)
         return {
             paths.RANGE: GroupHandler(prepare_plain=plain_key, prepare=_get_of_one, carry_out=self._get_all),
-            paths.PUT: GroupHandler(prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit),
-            paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit),
+            paths.PUT: GroupHandler(
+                prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit, writes=True
+            ),
+            paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit, writes=True),
             paths.TXN: GroupHandler(
                 prepare=self._txn_command,
                 carry_out=self._carry_out_txns,
                 request_bytes_max=GROUPED_TXN_BYTES_MAX,
+                writes=True,
             ),
         }
 
@@ -205,7 +208,12 @@ class KvService:
 
     async def _submit(self, commands: bytes, context: Context, *, operations: int = 1) -> Any:
         (answer,) = await self._node.submit(
-            commands, 1, caller=context.caller, timeout_s=context.hold_s, operations=operations
+            commands,
+            1,
+            caller=context.caller,
+            timeout_s=context.hold_s,
+            operations=operations,
+            connection=context.address,
         )
         return answered(self._node, answer)
 

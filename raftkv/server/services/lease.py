@@ -133,6 +133,7 @@ class LeaseService:
                     None if request.countsStops or self._limits.alarms() else self._grant_command(request)
                 ),
                 carry_out=partial(submit_all, self._node),
+                writes=True,
             ),
             paths.LEASE_KEEP_ALIVE: GroupHandler(
                 prepare=lambda request: request.ID, carry_out=in_tasks(self._renew_all)

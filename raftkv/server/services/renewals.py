@@ -76,7 +76,7 @@ class Renewals:
         commands = [store_pb2.Command(lease_renew=renewal) for renewal in renewals]
         raw = store_pb2.BatchRequest(commands=commands).SerializeToString()
         try:
-            answers = await self._node.submit(raw, len(commands), caller=caller, timeout_s=self._hold_s)
+            answers = await self._node.submit(raw, len(commands), caller=caller, timeout_s=self._hold_s, is_urgent=True)
         except RequestError as error:
             return [error] * len(leases)
         return serialized(self._node, answers)

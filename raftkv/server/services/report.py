@@ -135,6 +135,12 @@ class ReportService:
             spares=self._spares(),
             refusals=self._guard.refusals(),
             held=self._guard.held,
+            pacing=report_pb2.Pacing(
+                backlog=node.pacer.backlog_s,
+                is_left_behind=node.pacer.is_left_behind,
+                slowed_shares=node.pacer.slowed_shares,
+                is_refusing=node.admission.is_overloaded,
+            ),
             # Read the clock last, because the caller compares this time with the arrival of the response.
             clock=time.time(),
         )

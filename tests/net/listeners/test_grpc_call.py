@@ -79,6 +79,19 @@ async def test_the_text_of_a_grpc_error_arrives_unchanged(text: str) -> None:
     assert dict(caught.value.trailing_metadata())["raftkv-outcome"] == "not-applied"
 
 
+@pytest.mark.parametrize("size", [0, 3 << 20])
+async def test_a_call_that_is_not_admitted_is_refused_as_not_applied(size: int) -> None:
+    decisions = [True, False]
+
+    async with served(unary=echo, admit=lambda _: decisions.pop()) as (_, channel):
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await channel.unary_unary(PUT.path)(bytes(size), timeout=WAIT_S)
+        assert await channel.unary_unary(PUT.path)(b"next", timeout=WAIT_S) == b"next"
+
+    assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert dict(caught.value.trailing_metadata())["raftkv-outcome"] == "not-applied"
+
+
 async def test_a_response_in_pieces_arrives_as_one_message() -> None:
     pieces = [bytes([number]) * 100_000 for number in range(30)]
 

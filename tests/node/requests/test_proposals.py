@@ -8,7 +8,8 @@ import pytest
 
 from raftkv.errors import Outcome, ResourceExhausted, Unavailable
 from raftkv.node.requests import proposals as limits
-from raftkv.node.requests.proposals import Batch, Proposals, Submission
+from raftkv.node.requests.proposals import Batch, Proposals
+from raftkv.node.requests.write_queue import QUEUE_BYTES_MAX, Submission
 from raftkv.pb import store_pb2
 from tests.node.support import commands
 from tests.state.machine.support import put
@@ -183,7 +184,7 @@ async def test_a_large_txn_counts_with_its_operations() -> None:
 
 async def test_a_full_queue_refuses_requests_until_there_is_room() -> None:
     held = Proposals(7, 3)
-    half = bytes(limits.QUEUE_BYTES_MAX // 2)
+    half = bytes(QUEUE_BYTES_MAX // 2)
     submitted(held, b"a", value=half)
 
     with pytest.raises(ResourceExhausted) as refused:
@@ -198,7 +199,7 @@ async def test_an_empty_queue_accepts_a_request_of_any_size() -> None:
     """The server limits the size of a request. A queue that is always too small for it would refuse it for ever."""
     held = Proposals(7, 3)
 
-    submitted(held, b"a", value=bytes(limits.QUEUE_BYTES_MAX))
+    submitted(held, b"a", value=bytes(QUEUE_BYTES_MAX))
 
     assert keys_of(held.next_batch()) == [b"a"]
 

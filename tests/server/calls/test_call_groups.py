@@ -84,3 +84,17 @@ async def test_grouped_and_refused_calls_are_counted():
 
     assert (echo.counts.started, echo.counts.received, echo.counts.sent) == (4, 4, 3)
     assert echo.counts.handled == {Code.OK: 3, Code.INVALID_ARGUMENT: 1}
+
+
+async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
+    seen = []
+    handler = GroupHandler(prepare=lambda request: request, carry_out=lambda group, _: seen.append(group), writes=True)
+    groups = CallGroups(handler, MethodCounts(), hold_s=lambda _: 1.0, is_crowded=lambda: True)
+
+    for connection in "aba":
+        call = FakeCall()
+        call.connection = connection
+        groups.add(b"put", 1, call, NOBODY)
+    await settled()
+
+    assert [(group.connection, len(group.requests)) for group in seen] == [("a", 2), ("b", 1)]

@@ -14,9 +14,10 @@ from typing import Any
 
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.node.recovery import recover_raft
-from raftkv.node.requests.proposals import Proposals, Submission
+from raftkv.node.requests.proposals import Proposals
 from raftkv.node.requests.reads import Read, Reads
 from raftkv.node.requests.retry_timer import RetryTimer
+from raftkv.node.requests.write_queue import Submission
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import (
     NO_NODE,

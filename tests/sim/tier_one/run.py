@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftkv.node.requests.proposals import Submission
+from raftkv.node.requests.write_queue import Submission
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import Membership, Message
 from tests.sim.calls import Call

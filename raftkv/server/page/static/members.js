@@ -94,7 +94,8 @@ function showMember(row, member, withDrills) {
   meter.title = isSilent ? "" : `of a quota of ${bytes(member.quota_bytes)}`;
   say(disk, isSilent ? "–" : bytes(member.disk_free_bytes));
   say(watches, isSilent ? "–" : count(member.watches) + (member.watches_behind ? ` (${count(member.watches_behind)} behind)` : ""));
-  say(health, member.trouble ?? ([...member.reasons].join("; ") || (member.health === "well" ? "healthy" : member.health)));
+  const reasons = [...(member.reasons ?? []), ...(member.slows_writes ? [`slows writes: ${milliseconds(member.backlog_ms)} to apply`] : [])];
+  say(health, member.trouble ?? (reasons.join("; ") || (member.health === "well" ? "healthy" : member.health)));
   health.classList.toggle("bad", isSilent || member.health !== "well");
   drills.hidden = !withDrills;
   for (const button of drills.querySelectorAll("button")) button.disabled = isSilent || !member.takes_drills;

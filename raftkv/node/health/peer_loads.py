@@ -1,0 +1,68 @@
+"""Exchanges the load of busy members, so that a leader can tell a busy cluster from a fault of its own.
+
+Equally loaded members cross the limits of their watchdogs at different moments. If each of these moments moved the
+leadership, the load would cause elections without making anything better. A member therefore reports its *strain*: its
+longest recent stall, as a multiple of the watchdog's limit. A leader tells the Raft core that it is unhealthy only if
+its own stall is `STRAIN_RATIO` times as long as that of a follower.
+
+Calm followers and those of earlier releases report nothing, so a leader whose disk hangs beside them is replaced as soon
+as its watchdog fires. The same report carries the backlog for `raftkv.node.pacing`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.node.health.health import Severity
+from raftkv.raft import Raft, RoleName
+from raftkv.raft.types import NodeId
+from raftkv.transport.events import PeerLoad
+
+STRAIN_RATIO: Final = 3.0
+REPORT_EVERY_S: Final = 0.05
+"""Minimum interval between two reports."""
+
+
+class PeerLoads:
+    """Sends this node's load to its peers, and keeps their strain.
+
+    Attributes:
+        send: sends a report to all connected peers.
+    """
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._strains: dict[NodeId, float] = {}
+        self._sent = (0.0, 0.0)
+        self._sent_at = -math.inf
+        self._is_due = False
+        self.send: Callable[[PeerLoad], None] = lambda _: None
+
+    def report(self, now_s: float, *, backlog_s: float, strain: float) -> None:
+        """Send this node's load if it has changed. A backlog is also repeated, because its reports expire."""
+        load = (backlog_s, strain if strain * STRAIN_RATIO > 1 else 0.0)
+        if (load != self._sent or backlog_s or self._is_due) and now_s - self._sent_at >= REPORT_EVERY_S:
+            self._sent, self._sent_at, self._is_due = load, now_s, False
+            self.send(PeerLoad(self._raft.node_id, *load))
+
+    def received(self, load: PeerLoad) -> None:
+        self._strains[load.node] = load.strain
+
+    def connected(self, node: NodeId) -> None:
+        """Begin again with a peer, because reports might have been lost in both directions."""
+        self._strains.pop(node, None)
+        self._is_due = any(self._sent)
+
+    def severity_for_raft(self, severity: Severity, strain: float) -> int:
+        """Return the severity to pass to the Raft core, given this node's health and its strain at this moment."""
+        raft = self._raft
+        if raft.role is not RoleName.LEADER or severity <= raft.severity or severity is Severity.FULL:
+            return severity
+        strains = [
+            self._strains.get(node, 0.0)
+            for node, follower in raft.status().followers.items()
+            if follower.recent_active and not follower.is_learner
+        ]
+        return severity if strain > max(1.0, STRAIN_RATIO * min(strains, default=0.0)) else raft.severity

@@ -1,0 +1,171 @@
+"""Slows down the writes of this node's clients while a member applies entries more slowly than they are committed.
+
+    speed     bytes that this node applies per second of work
+    backlog   bytes that are committed but not applied, divided by the speed: the wait of a read, in seconds
+
+    limit / speed
+        2 ┤╲
+        1 ┤  ╲
+          ┤   ╲───────────  for the backlog of another member: never below `HELP_SHARE`
+        0 ┼───┬╲──────────  for this node's own backlog
+           target
+
+Each member tells the others its backlog, and the lowest limit counts. The limit is for the whole cluster, so a node uses
+its recent share of it. Without a backlog above the target there is no limit, and nothing is sent.
+
+A member that returns after a failure therefore catches up under any load. A broken member cannot slow the cluster for
+long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
+down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
+
+Pacing only delays proposals. It changes neither the log nor any result, so it cannot affect safety.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from typing import Final
+
+from raftkv.node.recent import RecentRatio
+from raftkv.raft.types import NO_NODE, NodeId
+
+OWN_TARGET_S: Final = 0.02
+"""Backlog of this node at which the limit equals its speed. At twice this backlog, writes wait."""
+PEER_TARGET_S: Final = 0.1
+"""The same for another member. It is longer, because reports arrive late, and every database commit causes a backlog."""
+HELP_SHARE: Final = 0.25
+"""Lowest limit for the sake of another member, as a share of the speed. The speed leaves out database commits,
+compaction and reads, so this is about half of what a node can sustain.
+"""
+BACKLOG_BYTES_MIN: Final = 64 << 10
+"""Fewer bytes are no backlog, because a follower delays this many on purpose (`applier.PART_BYTES`)."""
+SPEED_BYTES_MIN: Final = 256 << 10
+"""Lowest assumed speed. A single slow command, such as the deletion of a large range, says little about the next."""
+BURST_S: Final = 0.05
+"""Unused allowance is kept for this time. One large request can overdraw the allowance by the same time at full speed."""
+SILENT_S: Final = 1.0
+"""A member is not waited for if it has applied nothing for this time, or if its last report is older."""
+RECENT_S: Final = 2.0
+"""Time over which `Pacer.slowed_shares` is averaged."""
+SHARE_MIN: Final = 1e-4
+FAR_BEHIND_S: Final = 1.0
+PATIENCE_S: Final = 15.0
+"""A backlog above `FAR_BEHIND_S` is measured at this interval. If it has not shrunk, the member is left behind."""
+LEFT_BEHIND_BYTES_MAX: Final = 64 << 20
+
+
+class Pacer:
+    """Computes how many bytes this node may propose. Call `update` at every tick, with the time of a monotonic clock.
+
+    Attributes:
+        allowance_bytes: how much may be proposed now; infinite while there is no limit.
+        backlog_s: this node's own backlog.
+        is_full: whether this node must ignore new entries, so that its memory stays bounded. The leader repeats them.
+        slowed_by: the member whose backlog has caused the limit; 0 while there is none.
+        slowed_s: for how long writes have waited for the limit since the start, by the member that was the reason.
+        slowed_shares: the same, as a share of the last few seconds.
+    """
+
+    def __init__(self, node: NodeId, now_s: float) -> None:
+        self._node = node
+        self._now_s = self._applied_at = now_s
+        self._speed = RecentRatio(1.0)
+        self._own_share = RecentRatio(1.0)
+        self.slowed_shares: dict[NodeId, float] = {}
+        self._peers: dict[NodeId, tuple[float, float]] = {}
+        """The backlog that each peer has reported, and when."""
+        self._measure_at = math.inf
+        self._measured_bytes = math.inf
+        self._is_too_slow = False
+        self.allowance_bytes = math.inf
+        self.backlog_s = 0.0
+        self.is_full = False
+        self.slowed_by: NodeId = NO_NODE
+        self.slowed_s: defaultdict[NodeId, float] = defaultdict(float)
+
+    def applied(self, size_bytes: int, took_s: float) -> None:
+        self._speed.amount += size_bytes
+        self._speed.per += took_s
+        self._own_share.per += size_bytes
+        self._applied_at = self._now_s
+
+    def proposed(self, size_bytes: int) -> None:
+        self._own_share.amount += size_bytes
+        self.allowance_bytes -= size_bytes
+
+    def peer_reported(self, node: NodeId, backlog_s: float, now_s: float) -> None:
+        self._peers[node] = (backlog_s, now_s)
+
+    @property
+    def is_left_behind(self) -> bool:
+        """Whether this node has a backlog for which the other members should not wait."""
+        return self._is_too_slow or self._now_s - self._applied_at > SILENT_S
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether this node has a long backlog, and is applying it."""
+        return self.backlog_s > PEER_TARGET_S and self._now_s - self._applied_at <= SILENT_S
+
+    @property
+    def reported_backlog_s(self) -> float:
+        """The backlog to report to the other members."""
+        return self.backlog_s if self.backlog_s > PEER_TARGET_S and not self.is_left_behind else 0.0
+
+    def update(self, now_s: float, *, waiting_bytes: int, members: int, has_queued: bool) -> None:
+        """Compute the backlog and the allowance.
+
+        Args:
+            now_s: the current time.
+            waiting_bytes: size of the entries that are committed but not applied.
+            members: number of members of the cluster.
+            has_queued: whether writes of this node's clients have waited since the previous tick.
+        """
+        passed_s, self._now_s = now_s - self._now_s, now_s
+        is_held = has_queued and self.allowance_bytes <= 0
+        self._count_time(passed_s, is_held=is_held)
+        speed = max(self._speed.value, SPEED_BYTES_MIN)
+        has_backlog = waiting_bytes > BACKLOG_BYTES_MIN and self._speed.per > 0
+        self.backlog_s = waiting_bytes / speed if has_backlog else 0.0
+        self._watch_progress(waiting_bytes)
+        self.is_full = waiting_bytes > LEFT_BEHIND_BYTES_MAX and self.is_left_behind
+        factor, member = self._lowest_factor()
+        if factor < 1:
+            self.slowed_by = member
+        elif not (has_queued and self.slowed_by):
+            # The limit ends only when the queue is empty, because a long queue would cause the next backlog at once.
+            self.slowed_by, self.allowance_bytes = NO_NODE, math.inf
+            return
+        limit = speed * factor * min(1.0, max(self._own_share.value, 1 / max(1, members)))
+        left = 0.0 if self.allowance_bytes == math.inf else max(self.allowance_bytes, -speed * BURST_S)
+        self.allowance_bytes = min(left + limit * passed_s, limit * max(BURST_S, passed_s))
+
+    def _count_time(self, passed_s: float, *, is_held: bool) -> None:
+        self._speed.fade(self._now_s)
+        self._own_share.fade(self._now_s)
+        weight = math.exp(-passed_s / RECENT_S)
+        shares = {node: share * weight for node, share in self.slowed_shares.items() if share > SHARE_MIN}
+        if is_held:
+            shares[self.slowed_by] = shares.get(self.slowed_by, 0.0) + 1 - weight
+            self.slowed_s[self.slowed_by] += passed_s
+        self.slowed_shares = shares
+
+    def _watch_progress(self, waiting_bytes: int) -> None:
+        """Decide whether this node is left behind."""
+        if not self.backlog_s:
+            self._applied_at = self._now_s
+        if self.backlog_s <= (PEER_TARGET_S if self._is_too_slow else FAR_BEHIND_S):
+            self._is_too_slow, self._measure_at, self._measured_bytes = False, self._now_s + PATIENCE_S, math.inf
+        elif self._now_s >= self._measure_at:
+            # The first measurement always passes, because a returning member is still receiving what it has missed.
+            self._is_too_slow |= waiting_bytes >= self._measured_bytes
+            self._measure_at, self._measured_bytes = self._now_s + PATIENCE_S, waiting_bytes
+
+    def _lowest_factor(self) -> tuple[float, NodeId]:
+        """Return the limit as a multiple of the speed, and the member that is the reason."""
+        lowest = (max(0.0, 2 - self.backlog_s / OWN_TARGET_S), self._node)
+        for node, (backlog_s, reported_at) in list(self._peers.items()):
+            if not backlog_s or self._now_s - reported_at > SILENT_S:
+                del self._peers[node]
+            else:
+                lowest = min(lowest, (max(HELP_SHARE, 2 - backlog_s / PEER_TARGET_S), node))
+        return lowest

@@ -1,0 +1,56 @@
+"""A leader gives up its role for a stall only if a follower has stalled much less."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
+from raftkv.node.health.peer_loads import PeerLoads
+from raftkv.transport.events import PeerLoad
+from tests.node.support import STILL, cluster, new_raft
+
+
+@pytest.mark.parametrize(
+    ("followers", "own", "severity", "expected"),
+    [
+        pytest.param((), 1.01, Severity.STUCK, Severity.STUCK, id="calm followers"),
+        pytest.param((0.9,), 1.01, Severity.STUCK, Severity.STUCK, id="one calm follower"),
+        pytest.param((0.5, 0.9), 1.4, Severity.STUCK, Severity.WELL, id="all are busy"),
+        pytest.param((0.5, 0.9), 1.6, Severity.STUCK, Severity.STUCK, id="the stall goes on"),
+        pytest.param((), 0.1, Severity.STUCK, Severity.WELL, id="an earlier stall stays excused"),
+        pytest.param((0.9, 0.9), 0.0, Severity.FULL, Severity.FULL, id="a full disk"),
+    ],
+)
+async def test_the_severity_of_a_leader_depends_on_the_strain_of_its_followers(
+    tmp_path: Path, followers: tuple[float, ...], own: float, severity: Severity, expected: Severity
+) -> None:
+    async with cluster(tmp_path, config=STILL) as members:
+        loads = members[1].node.peer_loads
+        for node, strain in enumerate(followers, 2):
+            loads.received(PeerLoad(node, 0.0, strain))
+
+        assert loads.severity_for_raft(severity, own) == expected
+        assert members[2].node.peer_loads.severity_for_raft(severity, own) == severity
+
+
+def test_a_load_is_sent_only_while_the_node_is_busy_and_once_afterwards() -> None:
+    loads, sent = PeerLoads(new_raft()), []
+    loads.send = sent.append
+
+    for now_s, backlog_s, strain in ((1, 0, 0.2), (2, 0.5, 0), (2.01, 0.6, 0), (3, 0.5, 0), (4, 0, 0), (5, 0, 0)):
+        loads.report(now_s, backlog_s=backlog_s, strain=strain)
+
+    assert sent == [PeerLoad(1, 0.5, 0), PeerLoad(1, 0.5, 0), PeerLoad(1, 0, 0)]
+
+
+def test_the_longest_stall_counts_for_the_recovery_time() -> None:
+    judge = HealthJudge(Watchdogs(fsync_s=0.5, recovery_s=10.0))
+    judge.observe(HealthSample(log_write_s=1.0), 0.0)
+
+    judge.observe(HealthSample(log_write_s=0.25), 9.0)
+    assert (judge.strain, judge.recent_strain) == (0.5, 2.0)
+
+    judge.observe(HealthSample(), 11.0)
+    assert judge.recent_strain == 0.5

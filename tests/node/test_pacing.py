@@ -1,0 +1,122 @@
+"""Writes are slowed down for the backlog of any member, but not for long for a broken one."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from raftkv.node import pacing
+from raftkv.node.pacing import Pacer
+
+SPEED = 10e6
+TICK_S = 0.01
+
+
+class Model:
+    """Node 1, whose clients offer a number of bytes per second, and whose apply thread has the speed `SPEED`."""
+
+    def __init__(self, *, waiting_bytes: float = 0) -> None:
+        self.pacer = Pacer(1, 0.0)
+        self.now_s = self.queued_bytes = 0.0
+        self.waiting_bytes = waiting_bytes
+
+    def run(
+        self, seconds: float, *, offered: float, others: float = 0, peer_s: float = 0, speed: float = SPEED
+    ) -> float:
+        """Return the proposed bytes per second. `others` is the rate of writes at other members."""
+        pacer, total = self.pacer, 0.0
+        for _ in range(round(seconds / TICK_S)):
+            self.now_s += TICK_S
+            if applied := int(min(self.waiting_bytes, speed * TICK_S)):
+                pacer.applied(applied, applied / speed)
+            self.waiting_bytes -= applied
+            if peer_s:
+                pacer.peer_reported(2, peer_s, self.now_s)
+            pacer.update(self.now_s, waiting_bytes=int(self.waiting_bytes), members=3, has_queued=self.queued_bytes > 1)
+            self.queued_bytes = min(self.queued_bytes + offered * TICK_S, SPEED)
+            proposed = math.ceil(min(self.queued_bytes, max(0, pacer.allowance_bytes)))
+            pacer.proposed(proposed)
+            self.queued_bytes -= proposed
+            self.waiting_bytes += proposed + others * TICK_S
+            total += proposed
+        return total / seconds
+
+
+def test_writes_below_the_speed_are_not_limited() -> None:
+    model = Model()
+
+    assert model.run(5, offered=0.9 * SPEED) == pytest.approx(0.9 * SPEED)
+    assert model.pacer.allowance_bytes == math.inf
+    assert not model.pacer.slowed_s
+
+
+def test_a_flood_gets_the_full_speed_with_a_short_backlog() -> None:
+    model = Model()
+
+    assert model.run(10, offered=3 * SPEED) == pytest.approx(SPEED, rel=0.02)
+    assert model.pacer.backlog_s < 2 * pacing.OWN_TARGET_S
+    assert model.pacer.slowed_shares == {1: pytest.approx(1, abs=0.05)}
+
+
+def test_the_limit_ends_after_the_flood() -> None:
+    model = Model()
+    model.run(5, offered=3 * SPEED)
+
+    model.run(2, offered=0.1 * SPEED)
+
+    assert (model.pacer.allowance_bytes, model.pacer.slowed_by) == (math.inf, 0)
+
+
+def test_a_stall_of_the_apply_thread_stops_writes_only_while_it_lasts() -> None:
+    model = Model()
+    model.run(2, offered=3 * SPEED)
+
+    assert model.run(10, offered=3 * SPEED, speed=0) < 0.01 * SPEED
+    assert model.run(1, offered=3 * SPEED) > 0.9 * SPEED
+
+
+def test_a_member_that_is_far_behind_slows_the_others_down_to_a_floor() -> None:
+    model = Model()
+    model.run(1, offered=SPEED)
+
+    assert model.run(10, offered=SPEED, peer_s=60) == pytest.approx(pacing.HELP_SHARE * SPEED, rel=0.05)
+    assert model.pacer.slowed_by == 2
+
+
+def test_the_report_of_a_silent_member_expires() -> None:
+    model = Model()
+    model.run(2, offered=3 * SPEED, peer_s=60)
+    model.run(pacing.SILENT_S + 0.1, offered=3 * SPEED)
+
+    assert model.run(1, offered=3 * SPEED) > 0.9 * SPEED
+
+
+def test_a_member_that_catches_up_reports_its_backlog_and_accepts_entries() -> None:
+    model = Model(waiting_bytes=100 * SPEED)
+
+    model.run(60, offered=0, others=0.5 * SPEED)
+
+    assert model.pacer.reported_backlog_s == pytest.approx(70, rel=0.01)
+    assert model.pacer.is_catching_up
+    assert not model.pacer.is_full
+
+
+def test_a_member_whose_backlog_does_not_shrink_is_left_behind_until_it_has_caught_up() -> None:
+    model = Model()
+
+    model.run(2 * pacing.PATIENCE_S + 2, offered=0, others=2 * SPEED)
+    assert (model.pacer.reported_backlog_s, model.pacer.is_full) == (0, True)
+
+    model.run(2 * pacing.PATIENCE_S + 3, offered=0)
+    assert not model.pacer.is_left_behind
+
+
+def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
+    model = Model(waiting_bytes=10 * SPEED)
+    model.run(1, offered=0)
+
+    model.run(pacing.SILENT_S + 0.1, offered=0, speed=0)
+
+    assert model.pacer.reported_backlog_s == 0
+    assert not model.pacer.is_catching_up
