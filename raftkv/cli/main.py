@@ -28,6 +28,7 @@ COMMANDS = {
     "lock": Lazy("etcdctl.lock", "lock", "Hold a distributed lock while a command runs."),
     "elect": Lazy("etcdctl.elect", "elect", "Take part in an election among clients, or show its leaders."),
     "watch": Lazy("etcdctl.watch", "watch", "Show changes of keys as they happen."),
+    "queue": Lazy("queue", "queue", "Manage the jobs of kv.queue, and show the schedules of kv.every."),
     "endpoint": Lazy("etcdctl.endpoint", "endpoint", "Show the status, health or data hash of each server."),
     "member": Lazy("etcdctl.member", "member", "List and change the members of the cluster."),
     "cluster-size": Lazy(

@@ -104,9 +104,7 @@ class JobReader:
             "delayed": (store.taken, store.delayed),
             "failed": (store.failed,),
         }
-        if state not in areas:
-            raise ConfigError(f"state is {state!r}; allowed: {', '.join(STATES)}, or None for all")
-        return [(area, Pages(calls.range_request(prefix=area), page=16)) for area in areas[state]]
+        return [(area, Pages(calls.range_request(prefix=area), page=16)) for area in areas[checked_state(state)]]
 
     async def page(self, area: bytes, pages: Pages) -> list[JobInfo] | None:
         """Return the next jobs of an area; None at its end."""
@@ -142,6 +140,12 @@ class JobReader:
             found |= by_key(area, pages.got(await self._sender.send(request, self._timeout)))
             pages.revision = 0
         return found
+
+
+def checked_state(state: JobState | None) -> JobState | None:
+    if state is not None and state not in STATES:
+        raise ConfigError(f"state is {state!r}; allowed: {', '.join(STATES)}, or None for all")
+    return state
 
 
 def _counting(prefix: bytes) -> rpc_pb2.RangeRequest:

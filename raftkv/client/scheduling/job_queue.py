@@ -13,7 +13,7 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
 from raftkv.client.scheduling.attempts import DURATION_MAX_S, AttemptRules, Duration, seconds_of
-from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
+from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState, checked_state
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
 from raftkv.client.scheduling.jobs import AsyncJob, Job
 from raftkv.client.scheduling.worker import Dispatcher, Worker
@@ -169,11 +169,13 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         found = await self._reader(timeout).find_failed(job_id)
         return found is not None and await self._add(self._store.retry(*found), timeout)
 
-    async def delete(self, job_id: str, *, timeout: float | None = None) -> bool:
+    async def delete(self, job_id: str, *, state: JobState | None = None, timeout: float | None = None) -> bool:
         """Delete the job that `find` returns, and return False if there is none. If the job is running, its worker gets
-        `job.lost`, and cannot finish it.
+        `job.lost`, and cannot finish it. With `state`, only a job in this state is deleted.
         """
-        while (found := await self._reader(timeout).find(job_id)) is not None:
+        reader = self._reader(timeout)
+        find = reader.find_failed if checked_state(state) == "failed" else reader.find
+        while (found := await find(job_id)) is not None and state in (None, found[0].state):
             job, notes = found
             if (await self._client.sender.send(calls.txn(self._store.delete(job, notes.due_ns)), timeout)).succeeded:
                 return True

@@ -1,0 +1,237 @@
+"""`raftkv queue`: lists, shows, retries and deletes the jobs of a Python program's queue, and lists its schedules."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import asdict
+from datetime import datetime
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from raftkv.cli.clients import client_of
+from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
+from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.options import Integer, OneOf, Settings, flag, wants_json
+
+if TYPE_CHECKING:
+    from raftkv.client import JobInfo, JobQueue
+    from raftkv.client.scheduling.job_listing import JobState
+    from raftkv.client.scheduling.registry import StoredSchedule
+
+STATE: Final = OneOf("waiting", "running", "delayed", "failed")
+CELL_CHARACTERS_MAX: Final = 60
+ROWS_AT_A_TIME: Final = 1000
+"""A long list is printed in parts of this size, so that it needs little memory."""
+CONCURRENT_CHANGES: Final = 32
+
+COUNT_EXAMPLES = "raftkv queue count mails\n"
+LIST_EXAMPLES = """
+raftkv queue list mails --state failed
+raftkv queue list mails --limit 0 -w json       all jobs, as one JSON object per line
+"""
+SHOW_EXAMPLES = "raftkv queue show mails order-4711              with its value and the traceback of its last failure\n"
+RETRY_EXAMPLES = """
+raftkv queue retry mails order-4711
+raftkv queue retry mails --all
+"""
+DELETE_EXAMPLES = """
+raftkv queue delete mails order-4711
+raftkv queue delete mails --state failed
+"""
+SCHEDULES_EXAMPLES = "raftkv queue schedules\n"
+
+queue = LazyGroup(
+    "queue",
+    help="Manage the jobs of kv.queue, and show the schedules of kv.every.",
+    examples=COUNT_EXAMPLES + "raftkv queue list mails --state failed" + RETRY_EXAMPLES + SCHEDULES_EXAMPLES,
+)
+
+
+@queue.subcommand("count", "Count the jobs of a queue by state.", examples=COUNT_EXAMPLES)
+@takes("QUEUE", "queue count takes the name of one queue")
+def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
+    """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay."""
+    is_json = wants_json(settings)
+    with _opened(settings, arguments[0]) as jobs:
+        counts = jobs.counts()
+    click.echo(json.dumps(counts) if is_json else ", ".join(f"{count} {state}" for state, count in counts.items()))
+
+
+@queue.subcommand("list", "List the jobs of a queue.", examples=LIST_EXAMPLES)
+@takes("QUEUE", "queue list takes the name of one queue")
+@click.option("--state", type=STATE, help="List only the jobs that are waiting, running, delayed or failed.")
+@click.option("--limit", type=Integer(), default=100, show_default=True, help="Maximum number of jobs; 0: no limit.")
+def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState | None, limit: int) -> None:
+    """List the waiting and running jobs of a queue, oldest first, and then the delayed and the failed ones.
+
+    TIME is when a delayed job is due, and otherwise when the job last failed. In JSON, a value that is not UTF-8 is in
+    the field value_base64.
+    """
+    is_json = wants_json(settings)
+    with _opened(settings, arguments[0]) as jobs:
+        found = jobs.jobs(state)
+        shown = islice(found, limit or None)
+        if is_json:
+            for job in shown:
+                _echo_json(_fields(job))
+        else:
+            headings = ("ID", "STATE", "ATTEMPTS", "TIME", "WORKER", "VALUE", "ERROR")
+            kind = f"{state} jobs" if state else "jobs"
+            _echo_table(headings, map(_job_row, shown), f'the queue "{arguments[0]}" has no {kind}')
+        if next(found, None) is not None:
+            click.echo(f"there are more than {limit} jobs; --limit 0 lists all", err=True)
+
+
+@queue.subcommand("show", "Show a job with its value and its last error.", examples=SHOW_EXAMPLES)
+@takes("QUEUE ID", "queue show takes the name of a queue and the ID of a job")
+def queue_show(settings: Settings, arguments: tuple[str, ...]) -> None:
+    """Show a job with its value, and the error, time, worker and traceback of its last failure."""
+    is_json = wants_json(settings)
+    name, job_id = arguments
+    with _opened(settings, name) as jobs:
+        job = jobs.find(job_id)
+    if job is None:
+        raise Failure(f'the queue "{name}" has no job "{job_id}"; finished jobs are not kept')
+    if is_json:
+        _echo_json(_fields(job))
+        return
+    for field, value in _fields(job).items():
+        if value is not None:
+            lines = map(_printable, _text(value).splitlines() or [""])
+            click.echo(f"{field.replace('_', ' '):<14}" + f"\n{'':<14}".join(lines))
+
+
+@queue.subcommand("retry", "Return failed jobs to their queue.", examples=RETRY_EXAMPLES)
+@takes("QUEUE [ID]...", "queue retry takes the name of a queue, and the IDs of jobs or --all")
+@flag("--all", "is_all", help="Retry all failed jobs.")
+def queue_retry(settings: Settings, arguments: tuple[str, ...], is_all: bool) -> None:
+    """Return failed jobs to their queue, with all their attempts."""
+    name, *ids = arguments
+    if bool(ids) == is_all:
+        raise bad_arguments("queue retry takes either the IDs of jobs or --all")
+    with _opened(settings, name) as jobs:
+        refusal = "is not among the failed jobs, or an unfinished job has the same ID"
+        _change(settings, ids or [job.id for job in jobs.jobs("failed")], jobs.retry, "retried", refusal)
+
+
+@queue.subcommand("delete", "Delete jobs of a queue.", examples=DELETE_EXAMPLES)
+@takes("QUEUE [ID]...", "queue delete takes the name of a queue, and the IDs of jobs or --state")
+@click.option("--state", type=STATE, help="Delete all jobs that are waiting, running, delayed or failed.")
+def queue_delete(settings: Settings, arguments: tuple[str, ...], state: JobState | None) -> None:
+    """Delete jobs. A running job is not interrupted, but its worker cannot finish it."""
+    name, *ids = arguments
+    if bool(ids) == bool(state):
+        raise bad_arguments("queue delete takes either the IDs of jobs or --state")
+    with _opened(settings, name) as jobs:
+        if ids:
+            _change(settings, ids, jobs.delete, "deleted", "does not exist")
+        else:
+            ids = [job.id for job in jobs.jobs(state)]
+            _change(settings, ids, lambda job_id: jobs.delete(job_id, state=state), "deleted", None)
+
+
+@queue.subcommand("schedules", "List the schedules with their last and next run.", examples=SCHEDULES_EXAMPLES)
+@takes("", "queue schedules takes no arguments")
+def queue_schedules(settings: Settings) -> None:
+    """List the schedules of kv.every with their last and next run. A schedule without processes does not run.
+
+    The next run is unknown for a schedule that only release 55c204a has run, and for a cron expression if the extra
+    `cron` is not installed here.
+    """
+    is_json = wants_json(settings)
+
+    from raftkv.client.scheduling.registry import stored_schedules
+    from raftkv.client.threads.forwarding import finished
+
+    with client_of(settings) as kv:
+        schedules = finished(stored_schedules(kv.sender))
+    if is_json:
+        for schedule in schedules:
+            _echo_json(asdict(schedule))
+    else:
+        headings = ("NAME", "FUNCTION", "PERIOD", "PROCESSES", "LAST RUN", "STATE", "NEXT RUN")
+        _echo_table(headings, map(_schedule_row, schedules), "there are no schedules")
+
+
+@contextmanager
+def _opened(settings: Settings, name: str) -> Iterator[JobQueue]:
+    with client_of(settings) as kv:
+        yield kv.queue(name)
+
+
+def _change(
+    settings: Settings, ids: Sequence[str], change: Callable[[str], bool], verb: str, refusal: str | None
+) -> None:
+    """Apply `change` to jobs, and print their number. If it returns False, `refusal` is the error, unless it is None."""
+    is_json, changed = wants_json(settings), 0
+    with ThreadPoolExecutor(CONCURRENT_CHANGES) as threads:
+        for first in range(0, len(ids), ROWS_AT_A_TIME):
+            if first and sys.stderr.isatty():
+                click.echo(f"{first} of {len(ids)}\r", nl=False, err=True)
+            part = ids[first : first + ROWS_AT_A_TIME]
+            for job_id, is_changed in zip(part, threads.map(change, part), strict=True):
+                changed += is_changed
+                if refusal and not is_changed:
+                    click.echo(f'Error: job "{_printable(job_id)}" {refusal}', err=True)
+    click.echo(json.dumps({verb: changed}) if is_json else f"{verb} {changed} of {len(ids)} jobs")
+    if refusal and changed < len(ids):
+        raise AlreadyReported
+
+
+def _fields(job: JobInfo) -> dict[str, Any]:
+    try:
+        value = {"value": job.text}
+    except UnicodeDecodeError:
+        value = {"value_base64": base64.b64encode(job.value).decode()}
+    names = ("id", "state", "attempts", "due_at", "failed_at", "worker", "error", "traceback")
+    return {name: getattr(job, name) for name in names} | value
+
+
+def _job_row(job: JobInfo) -> tuple[object, ...]:
+    value = job.value[: 4 * CELL_CHARACTERS_MAX + 1].decode(errors="backslashreplace")
+    return job.id, job.state, job.attempts, job.due_at or job.failed_at, job.worker, _cut(value), _cut(job.error or "")
+
+
+def _schedule_row(schedule: StoredSchedule) -> tuple[object, ...]:
+    state = "ended" if schedule.is_done else f"attempt {schedule.attempt}" if schedule.attempt else "interrupted"
+    period, last_run = f"{schedule.period} {schedule.timezone}".strip(), schedule.last_run
+    return schedule.name, schedule.function, period, schedule.processes, last_run, last_run and state, schedule.next_run
+
+
+def _echo_json(fields: dict[str, Any]) -> None:
+    click.echo(json.dumps(fields, default=datetime.isoformat))
+
+
+def _echo_table(headings: Sequence[str], rows: Iterable[Sequence[object]], if_empty: str) -> None:
+    """Print rows in aligned columns, or the line `if_empty` on stderr."""
+    cells = ([_printable(_text(value)) or "-" for value in row] for row in rows)
+    part = [list(headings), *islice(cells, ROWS_AT_A_TIME)]
+    if len(part) == 1:
+        click.echo(if_empty, err=True)
+        return
+    widths = [max(map(len, column)) for column in zip(*part, strict=True)]
+    while part:
+        click.echo("\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in part))
+        part = list(islice(cells, ROWS_AT_A_TIME))
+
+
+def _text(value: object) -> str:
+    if isinstance(value, datetime):
+        return f"{value:%Y-%m-%dT%H:%M:%SZ}"
+    return "" if value is None else str(value)
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= CELL_CHARACTERS_MAX else text[: CELL_CHARACTERS_MAX - 3] + "..."
+
+
+def _printable(text: str) -> str:
+    """Escape control characters, so that the value of a job cannot control the terminal."""
+    return text if text.isprintable() else "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)

@@ -1,0 +1,100 @@
+from __future__ import annotations
+
+import json
+import threading
+import uuid
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+import pytest
+
+from raftkv import Client, connect
+from tests.cli.conftest import Command, Outcome
+from tests.server.process import servers_in
+from tests.support import WAIT_S
+
+
+@pytest.fixture(scope="module")
+def kv(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+    with servers_in(tmp_path_factory.mktemp("node")) as servers, connect(servers.start().ready().endpoint) as client:
+        yield client
+
+
+@pytest.fixture
+def call(raftkv: Command, kv: Client) -> Command:
+    def call(*arguments: str) -> Outcome:
+        return raftkv("--endpoints", kv.endpoints[0], "queue", *arguments)
+
+    return call
+
+
+@pytest.fixture
+def name(kv: Client) -> str:
+    """A queue with the failed jobs `ann` and `bob`, a new waiting job `bob`, and the delayed job `cy`."""
+    name = uuid.uuid4().hex
+    queue = kv.queue(name, attempts=1)
+    for job_id in ("ann", "bob"):
+        queue.put(f"to {job_id}\n\x1b[2J", id=job_id)
+        with queue.get(timeout=WAIT_S):
+            raise ConnectionError("no route")
+    queue.put(b"\xff", id="bob")
+    queue.put("later", id="cy", delay=3600)
+    return name
+
+
+def test_list_prints_one_line_for_each_job(call: Command, name: str) -> None:
+    lines = call("list", name).out.decode().splitlines()
+
+    assert [line.split()[:3] for line in lines] == [
+        ["ID", "STATE", "ATTEMPTS"],
+        ["bob", "waiting", "0"],
+        ["cy", "delayed", "0"],
+        ["ann", "failed", "1"],
+        ["bob", "failed", "1"],
+    ]
+    assert lines[3].endswith(r"to ann\n\x1b[2J  ConnectionError('no route')")
+    assert call("count", name).out == b"1 waiting, 0 running, 1 delayed, 2 failed\n"
+
+
+def test_list_says_when_its_limit_hides_jobs(call: Command, name: str) -> None:
+    outcome = call("list", name, "--limit", "1", "-w", "json")
+
+    assert json.loads(outcome.out)["value_base64"] == "/w=="
+    assert outcome.err == b"there are more than 1 jobs; --limit 0 lists all\n"
+
+
+def test_show_prints_the_traceback_of_a_failed_job(call: Command, name: str) -> None:
+    assert b'raise ConnectionError("no route")' in call("show", name, "ann").out
+    assert json.loads(call("show", name, "cy", "-w", "json").out)["due_at"].endswith("+00:00")
+    assert call("show", name, "nobody").code == 1
+
+
+def test_retry_reports_the_jobs_that_it_cannot_retry(call: Command, name: str) -> None:
+    outcome = call("retry", name, "--all")
+
+    assert (outcome.code, outcome.out) == (1, b"retried 1 of 2 jobs\n")
+    assert outcome.err.startswith(b'Error: job "bob" ')
+
+
+def test_deleting_the_failed_jobs_keeps_a_waiting_job_with_the_same_id(call: Command, kv: Client, name: str) -> None:
+    assert call("delete", name, "--state", "failed").out == b"deleted 2 of 2 jobs\n"
+    assert call("delete", name, "cy", "-w", "json").out == b'{"deleted": 1}\n'
+
+    assert [(job.id, job.state) for job in kv.queue(name).jobs()] == [("bob", "waiting")]
+
+
+@pytest.mark.parametrize("words", ["retry q", "retry q a --all", "delete q", "delete q a --state failed", "show q"])
+def test_a_command_that_does_not_name_its_jobs_clearly_is_refused(call: Command, words: str) -> None:
+    assert call(*words.split()).code == 128
+
+
+def test_schedules_are_listed_with_their_last_and_next_run(call: Command, kv: Client) -> None:
+    has_run = threading.Event()
+    with kv.every(1, lambda run: has_run.set(), name="ticks", missed="all"):
+        assert has_run.wait(WAIT_S)
+
+    schedule = json.loads(call("schedules", "-w", "json").out)
+
+    last_run, next_run = (datetime.fromisoformat(schedule[field]) for field in ("last_run", "next_run"))
+    assert (schedule["name"], next_run - last_run) == ("ticks", timedelta(seconds=1))
+    assert call("schedules").out.decode().split()[-2:] == ["ended", f"{next_run:%Y-%m-%dT%H:%M:%SZ}"]
