@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import sys
+
 import pytest
 
 import raftkv
@@ -35,6 +38,34 @@ def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
         assert attempts == {"done": 1, "waiting": 1, "claimed": 2, "postponed": 2, "failed": 1}
         assert {item.version for item in sent} == {1}
         assert kv.count(prefix="mails/") == 0
+
+
+def test_workers_of_a_release_and_of_today_share_a_queue(
+    released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    cluster = start_cluster(today, nodes=1)
+    with connect(cluster) as kv:
+        queue = kv.queue("mails", ttl=int(DEADLINE_S))
+        queue.put("failed once")
+        failing = queue.get(timeout=DEADLINE_S)
+        queue.put("stopped six times")
+        for _ in range(6):
+            with contextlib.suppress(SystemExit), queue.get(timeout=DEADLINE_S):
+                sys.exit()
+        failing.fail()
+
+        with released.run("do_jobs.py", endpoints_of(cluster)) as old:
+            wait_until_ready(old)
+            wait_for(lambda: queue.count() == 0, "the old worker's jobs")
+            with today.run("do_jobs.py", endpoints_of(cluster)) as new:
+                wait_until_ready(new)
+                for first in range(0, 300, 50):
+                    kv.txn().then(*(queue.adding(first + one, delay=one % 2 / 100) for one in range(50))).commit()
+                wait_for(lambda: kv.count(prefix="mails/") == 0, "an empty queue")
+
+        sent = list(kv.range(prefix="sent/"))
+        assert (len(sent), {item.version for item in sent}) == (302, {1})
+        assert kv.require("sent/failed once").text == "2"
 
 
 def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_every_period_once(
