@@ -44,7 +44,6 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
 from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
-from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.version import __version__
 
 log = logging.getLogger("raftkv")
@@ -64,7 +63,7 @@ LOOK_AGAIN_S: Final = 0.05
 PUBLISH_AGAIN_S: Final = 1.0
 ANSWER_S: Final = 5.0
 EXPIRE_S: Final = 5.0
-"""Maximum wait for the deletion of expired keys at a start. It takes this long if this host's clock is ahead."""
+"""Maximum wait for the deletion of expired keys at a start. Each log entry deletes only a part of them."""
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -274,8 +273,10 @@ async def _wait_for_expiry(node: Node) -> None:
     """Wait until the leader has deleted the keys whose TTL has ended while the store was stopped."""
     with suppress(TimeoutError, RequestError):
         async with asyncio.timeout(EXPIRE_S):
-            began_ms = wall_clock_ms()
-            while (await node.read(lambda machine: machine.clock, timeout_s=ANSWER_S)).is_behind(began_ms):  # noqa: ASYNC110
+            while True:
+                clock = await node.read(lambda machine: machine.clock, timeout_s=ANSWER_S)
+                if not clock.is_behind(clock.wall_ms):
+                    return
                 await asyncio.sleep(LOOK_AGAIN_S)
 
 

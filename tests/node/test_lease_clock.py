@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
+
+import pytest
 
 from raftkv.errors import RequestError
 from raftkv.node import NodeConfig
@@ -11,7 +14,7 @@ from raftkv.pb import store_pb2
 from raftkv.state.auth import NOBODY
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS, LEAD_MAX_MS
 from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member
-from tests.state.lease.support import grant, ids, renew
+from tests.state.lease.support import HOUR_MS, NOON_MS, grant, grant_at, ids, renew
 from tests.state.machine.support import everything, put
 from tests.support import eventually
 
@@ -130,3 +133,22 @@ async def test_a_deposed_leader_expires_no_lease(tmp_path: Path) -> None:
         network.heal()
         await eventually(lambda: members[1].raft.leader == members[2].raft.leader)
         await eventually(lambda: members[1].machine.clock.clock_ms >= start_ms + 2000)
+
+
+async def test_a_read_after_an_election_finds_no_key_whose_ttl_ended_during_a_stop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftkv.node.lease_clock.wall_clock_ms", lambda: NOON_MS)
+    async with cluster(tmp_path, config=STILL) as members:
+        await applied(members[1], grant_at(NOON_MS, 7), put(b"k", lease=7))
+        monkeypatch.setattr("raftkv.node.lease_clock.wall_clock_ms", lambda: NOON_MS + HOUR_MS)
+
+        async def read_at_once(this: Member) -> list[int]:
+            while this.raft.leader != 2:
+                await this.node.leader_changed()
+            return await this.node.read(ids, timeout_s=TIMEOUT_S)
+
+        reading = asyncio.gather(*map(read_at_once, members.values()))
+        members[1].node.transfer_leadership(2)
+
+        assert await reading == [[], [], []]

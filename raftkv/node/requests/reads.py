@@ -117,6 +117,13 @@ class Reads:
         deliver(done, results)
         return others
 
+    def postpone(self, reads: list[Read], index: int) -> None:
+        """Let reads that were begun, but not executed, wait until the entries up to a later index are applied."""
+        for read in reads:
+            self._running.pop(read, None)
+        self._gets.difference_update(reads)
+        self.confirmed.append((index, reads))
+
     def fail_unconfirmed(self, message: str) -> None:
         """Return an error for all reads that were not confirmed by a heartbeat round yet."""
         groups = [self.waiting, *self._asked.values()]

@@ -71,6 +71,7 @@ class Requests:
         self.queue = self._proposals.queue
         self.admission = self._proposals.admission
         self._reads = Reads(first_context=incarnation << CONTEXT_BITS)
+        self._applied_index = 0
         self._retry_timer = RetryTimer(repropose_ticks)
         self._deadlines = Deadlines(self._loop)
         self._is_leader_awaited = False
@@ -243,6 +244,7 @@ class Requests:
 
     def confirmed(self, states: Iterable[ReadState], *, applied_index: int) -> None:
         """Process answers to `Raft.read_index`, and execute the reads whose index is applied."""
+        self._applied_index = applied_index
         for state in states:
             self._reads.answered(state.context, state.index)
             self._is_leader_awaited |= state.index is None
@@ -275,14 +277,22 @@ class Requests:
             self._proposals.resolve(sequence, None)
 
     def _run_reads(self, reads: list[Read], *, is_local: bool = False) -> None:
-        if reads:
-            self._reads.begin(reads)
-            self._applier.call(
-                lambda machine: run_jobs(machine, reads),
-                lambda results: self._run_reads(self._reads.finish(reads, results), is_local=is_local),
-                is_short=all(read.is_short for read in reads),
-                is_local=is_local,
-            )
+        if not reads:
+            return
+
+        def run(machine: StateMachine) -> list[Any] | int:
+            """Return the results, or the index to wait for: a read must not find keys that expired during a stop."""
+            return machine.applied_index + 1 if not is_local and machine.awaits_wall_clock else run_jobs(machine, reads)
+
+        def done(results: list[Any] | int) -> None:
+            if isinstance(results, int):
+                self._reads.postpone(reads, results)
+                self._run_reads(self._reads.take_ready(self._applied_index))
+            else:
+                self._run_reads(self._reads.finish(reads, results), is_local=is_local)
+
+        self._reads.begin(reads)
+        self._applier.call(run, done, is_short=all(read.is_short for read in reads), is_local=is_local)
 
 
 def _time_out(reply: Reply) -> None:

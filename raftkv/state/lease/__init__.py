@@ -25,6 +25,7 @@ The TTL of a key must also run while the store is stopped. A lease that is grant
 *expiry time* by the wall clock, in addition to its deadline. While there are such leases, each advance also contains
 the leader's wall-clock time. The lease ends at its deadline or its expiry time, whichever comes first, so a wall clock
 that is behind delays nothing, and one that is ahead ends only such leases early. A renewal removes the expiry time.
+A new leader makes its first advance at once, and linearizable reads wait for it.
 
     validate   limits of TTLs                     clock     when the leader advances the replicated clock
     commands   grant, renew, revoke, advance      reading   time to live, list of leases

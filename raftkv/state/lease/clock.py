@@ -28,8 +28,6 @@ LEAD_MAX_MS = 500
 """How far a leader's own clock can be ahead of the replicated clock. It is added to each deadline, so that no lease
 ends early. It affects the result of log entries, so it must be equal on all nodes and must never change.
 """
-WALL_BEHIND_MS = 1000
-"""A stored wall-clock time that is older than this shows that the store was stopped, or had no leader."""
 
 
 def wall_clock_ms() -> int:
@@ -55,12 +53,12 @@ class ClockView:
     """Wall-clock time at which the next lease of keys with a TTL ends; None if there is no such lease."""
     wall_ms: int = 0
     """The last wall-clock time in the log, while there is such a lease."""
+    awaits_wall_clock: bool = False
+    """Whether there is such a lease, and that time is from an earlier term. The store might have been stopped since."""
 
     def is_behind(self, wall_ms: int) -> bool:
         """Return whether keys with a TTL need an advance at once, if the wall clock now shows `wall_ms`."""
-        if self.next_expiry_ms is None:
-            return False
-        return self.next_expiry_ms <= wall_ms or self.wall_ms + WALL_BEHIND_MS < wall_ms
+        return self.awaits_wall_clock or (self.next_expiry_ms is not None and self.next_expiry_ms <= wall_ms)
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,7 @@ def _add_expiry(expiries: Expiries, request: rpc_pb2.LeaseGrantRequest, term: in
     is_first = expiries.first is None
     expiries.add(request.ID, _deadline_ms(max(request.grantedAtMs, expiries.clock.now_ms), request.TTL))
     if is_first:
-        expiries.set_clock(WallClock(request.grantedAtMs, grant_term=term))
+        expiries.set_clock(WallClock(request.grantedAtMs, term, is_of_leader=False))
 
 
 def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.LeaseKeepAliveResponse:
@@ -91,10 +91,10 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -
 
 def _set_wall_clock(expiries: Expiries, wall_ms: int, term: int) -> None:
     last = expiries.clock
-    if last.grant_term == term and wall_ms > last.now_ms:
+    if last.term == term and not last.is_of_leader and wall_ms > last.now_ms:
         # The store has not stopped since the first grant, so the difference is one between the clocks of two members.
         expiries.postpone_all(wall_ms - last.now_ms)
-    expiries.set_clock(WallClock(wall_ms))
+    expiries.set_clock(WallClock(wall_ms, term, is_of_leader=True))
 
 
 def _end_due(store: Store) -> None:

@@ -96,7 +96,8 @@ class Records:
         is_counted = len(self.sessions) + len(self.tokens) > 0
         at = (self.applied.index, self.applied.term, leases.clock_ms, leases.next_deadline_ms)
         expiry_ms, _ = leases.expiries.first or (None, 0)
-        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, leases.expiries.clock.now_ms)
+        wall = (leases.expiries.clock.now_ms, leases.expiries.awaits_clock(self.applied.term))
+        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, *wall)
 
 
 def first(create: Bootstrap) -> Records:

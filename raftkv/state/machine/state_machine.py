@@ -230,6 +230,11 @@ class StateMachine:
         return self.records.clock_view(self._store.leases)
 
     @property
+    def awaits_wall_clock(self) -> bool:
+        """Whether keys with a TTL might have expired during a stop, and the leader's next advance will delete them."""
+        return self._store.awaits_wall_clock(self.records.applied.term)
+
+    @property
     def operation_counts(self) -> OperationCounts:
         """Operations since this node started, for metrics. Entries that are applied again after an error count twice."""
         return self._store.operation_counts

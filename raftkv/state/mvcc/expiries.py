@@ -23,6 +23,7 @@ _BY_TIME: Final = b"expiry/time/"
 _CLOCK: Final = b"expiry/clock"
 _NUMBER: Final = struct.Struct(">q")
 _PAIR: Final = struct.Struct(">qq")
+_READING: Final = struct.Struct(">qQ?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,11 +32,13 @@ class WallClock:
 
     Attributes:
         now_ms: the time that it showed.
-        grant_term: 0 if the leader has read it. Otherwise, a member has read it for a grant in this term.
+        term: term of the log entry with this reading.
+        is_of_leader: whether the leader has read it, and not the member that has received the first grant.
     """
 
     now_ms: int
-    grant_term: int = 0
+    term: int
+    is_of_leader: bool
 
 
 class Expiries:
@@ -48,7 +51,7 @@ class Expiries:
         """Clear the cache, because the database has changed."""
         self._is_known = False
         self._first: tuple[int, int] | None = None
-        self._clock = WallClock(0)
+        self._clock = WallClock(0, 0, is_of_leader=False)
 
     def begin(self, txn: lmdb.Transaction[bytes], environment: Environment) -> None:
         """Use a new write transaction for all later operations."""
@@ -67,9 +70,15 @@ class Expiries:
         self._load()
         return self._clock
 
+    def awaits_clock(self, term: int) -> bool:
+        """Return whether there are expiry times, and no reading of a clock from this term. This uses only the cache,
+        which is filled after each group of applied entries, so it needs no transaction.
+        """
+        return self._first is not None and self._clock.term != term
+
     def set_clock(self, clock: WallClock) -> None:
         assert self.first is not None, "a wall clock without expiry times"
-        self._put(_CLOCK, _PAIR.pack(*astuple(clock)))
+        self._put(_CLOCK, _READING.pack(*astuple(clock)))
 
     def get(self, lease_id: int) -> int | None:
         found = None if self.first is None else self._get(_BY_LEASE + _NUMBER.pack(lease_id))
@@ -104,7 +113,7 @@ class Expiries:
             return
         key = self._records.key() if self._records.set_range(_BY_TIME) else b""
         self._first = _PAIR.unpack_from(key, len(_BY_TIME)) if key.startswith(_BY_TIME) else None
-        self._clock = WallClock(*_PAIR.unpack(self._get(_CLOCK) or bytes(_PAIR.size)))
+        self._clock = WallClock(*_READING.unpack(self._get(_CLOCK) or bytes(_READING.size)))
         self._is_known = True
 
     def _get(self, key: bytes) -> bytes | None:

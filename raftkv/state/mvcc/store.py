@@ -595,6 +595,10 @@ class Store:
             self.begin()
         return self._leases
 
+    def awaits_wall_clock(self, term: int) -> bool:
+        """See `Expiries.awaits_clock`."""
+        return self._leases.expiries.awaits_clock(term)
+
     @property
     def known_leases(self) -> Container[int]:
         """A cache of IDs of existing leases. Reading it needs no transaction, so it is available during a commit."""

@@ -7,6 +7,13 @@ from raftkv.pb import store_pb2
 from raftkv.state.machine import StateMachine
 from tests.state.machine.support import apply, batch
 
+NOON_MS = 1_800_000_000_000
+HOUR_MS = 3_600_000
+
+
+def grant_at(wall_ms: int, lease: int, ttl_s: int = 60) -> store_pb2.Command:
+    return store_pb2.Command(lease_grant=rpc.LeaseGrantRequest(ID=lease, TTL=ttl_s, grantedAtMs=wall_ms))
+
 
 def grant(lease: int, ttl_s: int = 10) -> store_pb2.Command:
     return store_pb2.Command(lease_grant=rpc.LeaseGrantRequest(ID=lease, TTL=ttl_s))

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import store_pb2
 from raftkv.state.lease.clock import LEAD_MAX_MS
 from raftkv.state.lease.commands import LEASES_ENDED_MAX
 from raftkv.state.machine import StateMachine
-from tests.state.lease.support import advance, batch_of_term, grant, ids, left, renew, revoke
+from tests.state.lease.support import (
+    HOUR_MS,
+    NOON_MS,
+    advance,
+    batch_of_term,
+    grant,
+    grant_at,
+    ids,
+    left,
+    renew,
+    revoke,
+)
 from tests.state.machine.support import apply, batch, everything, put
-
-NOON_MS = 1_800_000_000_000
-HOUR_MS = 3_600_000
-
-
-def grant_at(wall_ms: int, lease: int, ttl_s: int = 60) -> store_pb2.Command:
-    return store_pb2.Command(lease_grant=rpc_pb2.LeaseGrantRequest(ID=lease, TTL=ttl_s, grantedAtMs=wall_ms))
 
 
 def read_clock(machine: StateMachine, wall_ms: int, *, term: int, now_ms: int = 0) -> None:
