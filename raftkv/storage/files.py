@@ -70,7 +70,10 @@ class OsFileSystem:
 
     def open(self, path: Path, *, create: bool = False, is_synced: bool = False, is_read_only: bool = False) -> int:
         options = (os.O_CREAT if create else 0) | (os.O_DSYNC if is_synced else 0)
-        handle = os.open(path, (os.O_RDONLY if is_read_only else os.O_RDWR) | os.O_CLOEXEC | options, 0o600)
+        # Without O_NONBLOCK, opening a pipe for reading would wait for a writer.
+        handle = os.open(
+            path, (os.O_RDONLY | os.O_NONBLOCK if is_read_only else os.O_RDWR) | os.O_CLOEXEC | options, 0o600
+        )
         if is_synced and hasattr(fcntl, "F_FULLFSYNC"):
             _flushed_after_writes.add(handle)
         return handle
@@ -167,6 +170,9 @@ def read_file(files: FileSystem, path: Path, *, bytes_max: int | None = None) ->
     handle = files.open(path, is_read_only=True)
     try:
         return files.read(handle, files.size(handle) if bytes_max is None else bytes_max, 0)
+    except OSError as error:
+        error.filename = error.filename or str(path)
+        raise
     finally:
         files.close(handle)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.storage.files import OS_FILES
+from raftkv.storage.files import OS_FILES, read_file
 
 
 def test_written_bytes_are_read_back(tmp_path: Path) -> None:
@@ -92,3 +92,11 @@ def test_a_file_lock_holds_until_its_handle_is_closed(tmp_path: Path) -> None:
 
     assert OS_FILES.lock(second)
     OS_FILES.close(second)
+
+
+@pytest.mark.parametrize("make", [os.mkdir, os.mkfifo])
+def test_reading_something_that_is_no_file_fails_at_once_with_its_name(make, tmp_path):
+    make(tmp_path / "odd")
+
+    with pytest.raises(OSError, match="odd"):
+        read_file(OS_FILES, tmp_path / "odd", bytes_max=10)
