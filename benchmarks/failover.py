@@ -34,6 +34,8 @@ from raftkv.lab.drill.writer import Writer
 ACKNOWLEDGED_BEFORE = 50
 WARM_S = 0.5
 RESUMED = 20
+"""Writes count as resumed after this many puts in half a second, or `RESUMED_FAR` if the members are far apart."""
+RESUMED_FAR = 4
 RESUME_WAIT_S = 15.0
 SETTLE_S = 1.0
 POLL_S = 0.02
@@ -117,7 +119,7 @@ async def _break_and_heal(
     try:
         await asyncio.sleep(max(0.0, began + fault.hold_s - time.monotonic()))
         deadline = began + RESUME_WAIT_S
-        await _resumed(writer, until=deadline)
+        await _resumed(writer, RESUMED_FAR if fault.round_trip_s else RESUMED, until=deadline)
         at_heal = await asyncio.to_thread(_leader_and_term, system)
         resumed = writer.acknowledged_since(time.monotonic() - 0.5) > 0
     finally:
@@ -126,10 +128,10 @@ async def _break_and_heal(
     return began, healed, resumed, at_heal
 
 
-async def _resumed(writer: Writer, *, until: float) -> None:
+async def _resumed(writer: Writer, count: int, *, until: float) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(max(0.0, until - time.monotonic())):
-            while writer.acknowledged_since(time.monotonic() - 0.5) < RESUMED:  # noqa: ASYNC110 - what passes is time
+            while writer.acknowledged_since(time.monotonic() - 0.5) < count:  # noqa: ASYNC110 - what passes is time
                 await asyncio.sleep(POLL_S)
 
 
@@ -280,15 +282,16 @@ def main(systems: list[str], faults: tuple[str, ...], rounds: int, loads: tuple[
     """  # noqa: D301 - click reads the \b
     names = possible(faults or list(FAULTS))
     found: list[Round] = []
-    for own_disks in (False, True):
-        these = [fault for fault in names if FAULTS[fault].own_disks is own_disks]
-        if these:
-            with ExitStack() as stack:
-                started = []
-                for name in systems:
-                    note(f"{name}: starting 3 nodes{', each with a disk of its own' if own_disks else ''}")
-                    started.append(stack.enter_context(System(name, own_disks=own_disks)))
-                found += measure_all(started, loads or ("idle", "half"), these, rounds)
+    setups: dict[tuple[bool, float], list[str]] = {}
+    for fault in names:
+        setups.setdefault((FAULTS[fault].own_disks, FAULTS[fault].round_trip_s), []).append(fault)
+    for (own_disks, round_trip_s), these in setups.items():
+        with ExitStack() as stack:
+            started = []
+            for name in systems:
+                note(f"{name}: starting 3 nodes{', each with a disk of its own' if own_disks else ''}")
+                started.append(stack.enter_context(System(name, own_disks=own_disks, round_trip_s=round_trip_s)))
+            found += measure_all(started, loads or ("idle", "half"), these, rounds)
     rows, played = summary(found), [asdict(round_) for round_ in found]
     chart = partial(plots.outages, played, {name: fault.title for name, fault in FAULTS.items()})
     return Result({"summary": rows, "rounds": played}, table(rows), chart=chart)

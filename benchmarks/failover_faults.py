@@ -30,6 +30,7 @@ class Fault:
         hold_s: minimum duration of the fault in seconds. The fault lasts longer if clients cannot write again yet.
         value_bytes: size of the values that clients write during the fault.
         own_disks: whether each node needs a separate disk.
+        round_trip_s: round trip between the nodes. Clients are next to every node.
         lacks: function that returns why this host cannot inject the fault, or None if it can.
     """
 
@@ -38,6 +39,7 @@ class Fault:
     hold_s: float = 2.0
     value_bytes: int = 256
     own_disks: bool = False
+    round_trip_s: float = 0.0
     lacks: Callable[[], str | None] = lambda: None
 
 
@@ -170,6 +172,8 @@ FAULTS: dict[str, Fault] = {
     "mute": Fault(title="peers do not hear the leader, it hears them", make=mute),
     "deaf": Fault(title="leader does not hear its peers, they hear it", make=deafen),
     "one-link": Fault(title="cut from one of two followers", make=cut_one_link),
+    "kill-far": Fault(title="kill -9, members 30 ms apart", make=kill, round_trip_s=0.03),
+    "sigstop-far": Fault(title="SIGSTOP, members 30 ms apart", make=pause, round_trip_s=0.03),
     "disk-stall": Fault(title="every fsync hangs", make=stall_disk, lacks=_lacks_strace, hold_s=5.0),
     "disk-full": Fault(
         title="disk full", make=fill_disk, lacks=missing_for_disks, hold_s=8.0, value_bytes=32 * 1024, own_disks=True

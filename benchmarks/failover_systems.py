@@ -25,6 +25,7 @@ from raftkv.lab.cluster import SERVE, LocalCluster, probe
 from raftkv.lab.cluster.links import PROXY_READY_TEXT, Mode, ProxyControl, Rule
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
 from raftkv.pb import rpc_pb2
+from raftkv.transport.pace import PING_EVERY_S, SAMPLES_KEPT
 
 CLIENTS = "clients"
 CUT = Rule(mode=Mode.CUT)
@@ -39,9 +40,10 @@ class System:
     Args:
         name: `raftkv` or `etcd`.
         own_disks: give each node a small separate disk. Needs root.
+        round_trip_s: delay the data between the nodes by half of this in each direction. Connecting is not delayed.
     """
 
-    def __init__(self, name: str, *, own_disks: bool = False) -> None:
+    def __init__(self, name: str, *, own_disks: bool = False, round_trip_s: float = 0.0) -> None:
         self.name = name
         self._disks = ExitStack()
         names = ["n1", "n2", "n3"]
@@ -55,7 +57,8 @@ class System:
         command = [sys.executable, "-m", "benchmarks.etcd_node", arguments] if gates else SERVE
         self.cluster = LocalCluster.temporary(command=command, proxy=not gates, parent=measure.scratch_directory())
         self._proxy: subprocess.Popen[str] | None = None
-        self._peer_cuts: set[Pair] = set()
+        self._delay = Rule(delay_s=round_trip_s / 2)
+        self._peer_rules: dict[Pair, Rule] = {}
         self._client_cuts: set[str] = set()
         try:
             for holder in holders:
@@ -65,6 +68,9 @@ class System:
                 images = measure.scratch_directory() / f"disks-{os.getpid()}-{name}"
                 self._disks.enter_context(disks_at([self.cluster.data_path(node) for node in names], images))
             self.cluster.up()
+            if round_trip_s:
+                self.heal_links()
+                time.sleep(SAMPLES_KEPT * PING_EVERY_S)  # The nodes measure the new round trip.
         except BaseException:
             self.close()
             raise
@@ -133,9 +139,9 @@ class System:
 
     def cut_peers(self, pairs: Sequence[Pair]) -> None:
         """Cut the link from the first node of each pair to the second, and restore all other links between nodes."""
-        rules = dict.fromkeys(pairs, CUT)
+        rules = dict.fromkeys(permutations(self.names, 2), self._delay) | dict.fromkeys(pairs, CUT)
         if self._gates:
-            self._peer_cuts = set(pairs)
+            self._peer_rules = rules
             self._set_own_rules()
         else:
             self.cluster.set_rules(rules)
@@ -154,7 +160,7 @@ class System:
         self.cut_peers([])
 
     def _set_own_rules(self) -> None:
-        rules = dict.fromkeys(self._peer_cuts, CUT)
+        rules = dict(self._peer_rules)
         for node in self._client_cuts:
             rules[CLIENTS, _client_side(node)] = rules[_client_side(node), CLIENTS] = CUT
         ProxyControl(self._control_port, self.cluster.state.token).set_rules(rules)

@@ -30,7 +30,7 @@ class Host:
 def hosts(count: int) -> Iterator[Sequence[Host]]:
     """Connected hosts. Needs root."""
     with ExitStack() as stack:
-        switch, *others = (_namespace(stack) for _ in range(count + 1))
+        switch, *others = (namespace(stack) for _ in range(count + 1))
         found = [Host(f"10.0.0.{number}", pid) for number, pid in enumerate(others, start=1)]
         inside = Host("", switch)
         _ip(inside, "link add bridge type bridge")
@@ -44,7 +44,8 @@ def hosts(count: int) -> Iterator[Sequence[Host]]:
         yield found
 
 
-def _namespace(stack: ExitStack) -> int:
+def namespace(stack: ExitStack) -> int:
+    """Create a network namespace that ends with `stack`. Returns the ID of a process in it."""
     holder = stack.enter_context(subprocess.Popen(["unshare", "--net", "sleep", "infinity"]))
     stack.callback(holder.kill)
     ours = os.readlink("/proc/self/ns/net")

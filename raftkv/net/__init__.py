@@ -11,6 +11,7 @@
 | `grpc_status.py` | builds the headers of a call, and determines how it ended |
 | `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |
 | `endpoints.py` | parses the endpoints that users enter |
+| `lookup.py`, `connecting.py` | look up a host name, and connect to the first of its addresses that answers |
 | `connect_reason.py` | describes why a connection failed |
 
 Only `listeners/` and `certificates.py` may import libraries that are installed with `raftkv[server]`. All other modules

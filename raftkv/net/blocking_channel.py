@@ -7,10 +7,8 @@ Reading from one call also processes the data of the others. Only one thread at 
 
 from __future__ import annotations
 
-import re
 import select
 import socket
-import threading
 import time
 from collections import deque
 from collections.abc import Sequence
@@ -31,6 +29,7 @@ from raftkv.net.grpc_status import (
 )
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
 from raftkv.net.http2.hpack import Fields
+from raftkv.net.lookup import Addresses, addresses_of, is_ip_address, look_up
 
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
@@ -40,7 +39,8 @@ PIECE_BYTES: Final = 1 << 18
 PING_AFTER_S: Final = 6.0
 """Minimum silence before a ping. etcd disconnects clients that ping more often than every five seconds."""
 NO_ANSWER: Final = "no answer in time"
-_ADDRESS: Final = re.compile(r"[0-9.]+|.*:.*")
+ROUND_TRIPS_A_GREETING: Final = 4
+"""The TLS handshake and the server's greeting get this many round trips more, so that a distant server is in time."""
 
 Metadata = Sequence[tuple[str, str]]
 
@@ -143,6 +143,7 @@ class Channel:
         tls: ClientTls | None,
         *,
         timeout_s: float,
+        lookup_s: float = 0.0,
         ping_after_s: float = 0.0,
         ping_timeout_s: float = 6.0,
     ) -> None:
@@ -152,6 +153,7 @@ class Channel:
             endpoint: address of the server, in the form that `parse_endpoints` returns.
             tls: TLS settings for an endpoint with TLS; None: trust the same CAs as this host.
             timeout_s: time limit for the connection, the TLS handshake and the server's HTTP/2 greeting together.
+            lookup_s: separate time limit for looking up the host name; at least `timeout_s`.
             ping_after_s: seconds without received data after which a waiting call pings the server; at least
                 PING_AFTER_S.
             ping_timeout_s: time limit for the server's response to a ping.
@@ -161,7 +163,6 @@ class Channel:
             ConfigError: a certificate cannot be used.
         """
         target = target_of(endpoint)
-        deadline = time.monotonic() + timeout_s
         self.trouble = "the connection broke"
         self._error: Exception | None = None
         self._ping_after_s = max(ping_after_s, PING_AFTER_S)
@@ -171,7 +172,8 @@ class Channel:
         self._carrier = Connection(self._outgoing.extend, None, Limits(), on_done=lambda: None)
         self._carrier.greet()
         try:
-            self._socket, self._would_block = _connected(target, tls, deadline)
+            addresses = _resolved(target, max(lookup_s, timeout_s))
+            self._socket, self._would_block, deadline = _connected(target, addresses, tls, time.monotonic() + timeout_s)
             self._is_open = True
             while not self._carrier.has_settings:
                 if not self.exchange(deadline):
@@ -314,20 +316,22 @@ class Channel:
 
 
 def _connected(
-    target: Target, tls: ClientTls | None, deadline: float
-) -> tuple[socket.socket, tuple[type[Exception], ...]]:
-    """Return a connected, non-blocking socket, with TLS if needed, and the exceptions that mean it would block."""
+    target: Target, addresses: Addresses, tls: ClientTls | None, deadline: float
+) -> tuple[socket.socket, tuple[type[Exception], ...], float]:
+    """Return a connected, non-blocking socket, with TLS if needed, the exceptions that mean it would block, and the
+    deadline for the server's greeting.
+    """
     if not target.is_secure:
-        connection = _plain_socket(target, deadline)
+        connection, deadline = _plain_socket(addresses, deadline)
         connection.settimeout(0)
-        return connection, (BlockingIOError,)
+        return connection, (BlockingIOError,), deadline
 
     import ssl  # Import `ssl` only when it is needed, because the import is slow.
 
     from raftkv.net.client_tls import ClientTls
 
     context = (tls or ClientTls()).context()
-    connection = _plain_socket(target, deadline)
+    connection, deadline = _plain_socket(addresses, deadline)
     try:
         connection.settimeout(_left_s(deadline))
         connection = context.wrap_socket(connection, server_hostname=target.host)
@@ -335,25 +339,23 @@ def _connected(
     except BaseException:
         connection.close()
         raise
-    return connection, (ssl.SSLWantReadError, ssl.SSLWantWriteError)
+    return connection, (ssl.SSLWantReadError, ssl.SSLWantWriteError), deadline
 
 
-def _plain_socket(target: Target, deadline: float) -> socket.socket:
-    """Return a connected socket. The addresses of a host are tried in turn."""
-    if target.path:
-        return _connect_to(socket.AF_UNIX, target.path, deadline)
-    found = _resolved(target, deadline)
-    for at, (family, address) in enumerate(found):
-        share_s = _left_s(deadline) / (len(found) - at)
+def _plain_socket(addresses: Addresses, deadline: float) -> tuple[socket.socket, float]:
+    """Try the addresses in turn. Returns a connected socket, and the deadline, extended according to its round trip."""
+    for at, (family, address) in enumerate(addresses):
+        began = time.monotonic()
         try:
-            connection = _connect_to(family, address, time.monotonic() + share_s)
+            connection = _connect_to(family, address, began + _left_s(deadline) / (len(addresses) - at))
         except OSError:
-            if at == len(found) - 1:
+            if at == len(addresses) - 1:
                 raise
         else:
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return connection
-    raise OSError(f"{target.host} has no address")
+            if family != socket.AF_UNIX:
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            return connection, deadline + ROUND_TRIPS_A_GREETING * (time.monotonic() - began)
+    raise OSError("the host has no address")
 
 
 def _connect_to(family: int, address: Any, deadline: float) -> socket.socket:
@@ -367,29 +369,15 @@ def _connect_to(family: int, address: Any, deadline: float) -> socket.socket:
     return connection
 
 
-def _resolved(target: Target, deadline: float) -> list[tuple[int, Any]]:
-    """Return a host's addresses with their families. `getaddrinfo` has no timeout, so it runs in a thread."""
-    found: list[tuple[int, Any]] = []
-    errors: list[Exception] = []
-
-    def resolve() -> None:
-        try:
-            for family, _, _, _, address in socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM):
-                found.append((family, address))
-        except (OSError, ValueError) as error:
-            errors.append(error)
-
-    if _ADDRESS.fullmatch(target.host):
-        resolve()
-    else:
-        thread = threading.Thread(target=resolve, daemon=True)
-        thread.start()
-        thread.join(_left_s(deadline))
-        if thread.is_alive():
-            raise TimeoutError
-    if errors:
-        raise errors[0]
-    return found
+def _resolved(target: Target, timeout_s: float) -> Addresses:
+    if target.path:
+        return [(socket.AF_UNIX, target.path)]
+    if is_ip_address(target.host):
+        return addresses_of(target.host, target.port)
+    try:
+        return look_up(target.host, target.port).result(timeout_s)
+    except TimeoutError:
+        raise NotConnected(f"{NO_ANSWER} from the name server") from None
 
 
 def _left_s(deadline: float) -> float:

@@ -206,7 +206,7 @@ class Caller:
 
     def connect(self, endpoint: str, timeout_s: float) -> Channel:
         """Return an open connection. Connecting is limited by both `timeout_s` and the endpoint's share of the dial
-        timeout.
+        timeout. The lookup of its name may take the whole dial timeout.
 
         Raises:
             NoConnection: the message gives the reason.
@@ -222,6 +222,7 @@ class Caller:
                 parse_endpoint(endpoint, (), tls=self._is_tls_default),
                 self._tls,
                 timeout_s=min(timeout_s, max(DIAL_ONE_MIN_S, self.timeouts.dial_s / len(self.endpoints))),
+                lookup_s=min(timeout_s, self.timeouts.dial_s),
                 ping_after_s=self.timeouts.ping_after_s,
                 ping_timeout_s=self.timeouts.ping_s,
             )

@@ -74,7 +74,16 @@ from raftkv.raft.types import NO_NODE, NodeId, SnapshotMeta
 from raftkv.state.auth import Caller
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.mvcc.hashing import StateHash
-from raftkv.transport.events import PeerConnected, PeerDead, PeerLoad, PeerLost, Received, SnapshotReceived
+from raftkv.transport.events import (
+    PeerConnected,
+    PeerDead,
+    PeerLoad,
+    PeerLost,
+    PeerProgress,
+    Received,
+    RoundTripMeasured,
+    SnapshotReceived,
+)
 
 log = logging.getLogger("raftkv.node")
 
@@ -150,6 +159,8 @@ class Node:
         """The result of the last health check. If health checks are turned off, the node always counts as healthy."""
         self._soft_state = SoftState(NO_NODE, RoleName.FOLLOWER, raft.term)
         self._fast_failover = FastFailover(raft, self.inbox)
+        self._tick_s = config.tick_s
+        self._round_trips_s: dict[NodeId, float] = {}
         self.tie_breaker = TieBreaker(
             raft, self.inbox, tie_breaker, call_s=config.tie_breaker_call_s, read_s=config.tie_breaker_read_s
         )
@@ -486,10 +497,18 @@ class Node:
                 self.peer_loads.connected(node)
                 self.flight.peer_connected(node)
                 self._raft.peer_connected(node)
+                self._set_round_trip(node, 0.0)
                 if node == self._raft.leader:
                     # While there was no connection to the leader, requests to the leader were lost, so send them again.
                     self._requests.retry_unresolved()
+            case PeerProgress(node):
+                self._raft.message_progressed(node)
+                if node == self._raft.leader:
+                    self._requests.retry_timer.postpone()
+            case RoundTripMeasured(node, round_trip_s):
+                self._set_round_trip(node, round_trip_s)
             case PeerLost(node, reason):
+                self._set_round_trip(node, 0.0)
                 self.flight.peer_lost(node, reason)
                 self._raft.peer_unreachable(node)
                 self._snapshots.peer_lost(node)
@@ -510,6 +529,22 @@ class Node:
                 raise error
             case _:
                 raise AssertionError(f"unknown event {event!r}")
+
+    def _set_round_trip(self, node: NodeId, round_trip_s: float) -> None:
+        if round_trip_s:
+            self._round_trips_s[node] = round_trip_s
+        else:
+            self._round_trips_s.pop(node, None)
+        self._follow_round_trips()
+
+    def _follow_round_trips(self) -> None:
+        """Adapt the time limits to the most distant peer. Learners do not count, because no election needs them."""
+        learners = self._raft.membership.learners
+        longest_s = max((time_s for node, time_s in self._round_trips_s.items() if node not in learners), default=0.0)
+        ticks = round(longest_s / self._tick_s)
+        self._raft.set_round_trip(ticks)
+        self._requests.retry_timer.round_trip_ticks = ticks
+        self._fast_failover.round_trip_s = longest_s
 
     def _carry_out(self, ready: Ready) -> None:
         """Carry out the outputs of the Raft core, as described in `raftkv.raft.ready`."""
@@ -619,6 +654,7 @@ class Node:
             self._requests.fail_all(REMOVED, proposed=Outcome.NOT_APPLIED)
             raise MemberRemovedError(f"this member was removed from the cluster; {ADD_ANEW}")
         self._publish_peers()
+        self._follow_round_trips()
         self.tie_breaker.look()
 
     def _publish_peers(self) -> None:

@@ -2,7 +2,8 @@
 
 A snapshot is a consistent copy of the database file (`StateMachine.prepare_snapshot`). One recent copy serves all
 followers, one at a time, so that the leader's other work is not slowed down. A transfer is aborted if the follower
-stops reading (the transport checks this) or is removed, or if this node is no longer the leader.
+stops reading (the transport checks this) or is removed, or if this node is no longer the leader. A follower whose
+disk has no room is asked at growing intervals, because each attempt copies the database.
 """
 
 from __future__ import annotations
@@ -28,6 +29,9 @@ FREE_BYTES_MIN = 16 << 20
 """A snapshot is created only if this many bytes stay free afterwards, for the next segment of the log."""
 RETRY_S = 1.0
 """Delay before the next attempt to copy a snapshot after a copy has failed, for example because the disk is full."""
+NO_ROOM_PAUSE_S = 1.0
+"""Delay before a follower that could not store a snapshot gets the next one. It doubles with each further refusal."""
+NO_ROOM_PAUSE_MAX_S = 120.0
 
 log = logging.getLogger("raftkv.node")
 
@@ -69,6 +73,9 @@ class SnapshotSender:
         self._removed: Collection[NodeId] = ()
         self._received: tuple[SnapshotMeta, Path] | None = None
         self._removals: set[asyncio.Task[None]] = set()
+        self._pauses_s: dict[NodeId, float] = {}
+        """The last delay for each follower that could not store a snapshot."""
+        self._retries: dict[NodeId, asyncio.TimerHandle] = {}
 
     @property
     def oldest_index_in_use(self) -> int | None:
@@ -93,11 +100,17 @@ class SnapshotSender:
         return min(indexes, default=None)
 
     def peer_lost(self, node: NodeId) -> None:
-        """Stop retaining log entries for a follower whose connection has ended."""
+        """Stop retaining log entries for a follower whose connection has ended. If it had no room for a snapshot, try
+        again as soon as it returns, because it might have a larger disk then.
+        """
         self._catching_up.pop(node, None)
+        self._pauses_s.pop(node, None)
+        if self._cancel_retry(node):
+            self._raft.snapshot_failed(node)
 
     def send_to(self, node: NodeId) -> None:
         """Send a snapshot to this follower when all followers that have asked earlier have received theirs."""
+        self._cancel_retry(node)
         self._wanted[node] = None
         if self._sender is None:
             self._start_sender()
@@ -130,6 +143,8 @@ class SnapshotSender:
     def cancel(self) -> None:
         if self._sender is not None:
             self._sender.cancel()
+        for node in list(self._retries):
+            self._cancel_retry(node)
         self.discard_received()
 
     def discard_received(self) -> None:
@@ -214,14 +229,36 @@ class SnapshotSender:
             await self._stream_to(node, message, path)
         except (RaftkvError, OSError) as error:
             reason = str(error) or "it is not wanted any more"
+            if isinstance(error, ResourceExhausted):
+                reason += f"; the next attempt follows in {self._retry_later(node):g} s, or when that member restarts"
+            else:
+                self._raft.snapshot_failed(node)
             log.warning("snapshot to %x failed: %s", node, reason)
             self._flight.snapshot("failed", peer=node, index=snapshot.index, reason=reason)
-            self._raft.snapshot_failed(node)
         else:
+            self._pauses_s.pop(node, None)
             self._catching_up[node] = snapshot.index
             self._raft.snapshot_sent(node, snapshot.index)
             self._flight.snapshot("sent", peer=node, index=snapshot.index)
         self._inbox.wake()
+
+    def _retry_later(self, node: NodeId) -> float:
+        """Delay the report of a failed transfer, at which the Raft core requests the next one. Returns the delay."""
+        pause_s = self._pauses_s[node] = min(2 * self._pauses_s.get(node, 0.0) or NO_ROOM_PAUSE_S, NO_ROOM_PAUSE_MAX_S)
+        self._cancel_retry(node)
+        self._retries[node] = asyncio.get_running_loop().call_later(pause_s, self._retry, node)
+        return pause_s
+
+    def _retry(self, node: NodeId) -> None:
+        del self._retries[node]
+        self._raft.snapshot_failed(node)
+
+    def _cancel_retry(self, node: NodeId) -> bool:
+        """Returns whether an attempt was scheduled."""
+        timer = self._retries.pop(node, None)
+        if timer is not None:
+            timer.cancel()
+        return timer is not None
 
     async def _stream_to(self, node: NodeId, message: InstallSnapshot, path: Path) -> None:
         """Send the snapshot to a follower. A cancellation by `reconsider` becomes a TimeoutError."""

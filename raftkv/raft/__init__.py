@@ -60,6 +60,8 @@ Decisions:
   paper §9.3.
 - If a leader was silent for long but turns out to be alive, the election timeout grows to at most twice its configured
   length (`election_timeout`). A short timeout can therefore be configured.
+- On a slow network, the election timeout follows the round trip (`Raft.set_round_trip`), and a large message that is
+  still arriving counts as a sign of life (`Raft.message_progressed`).
 - A leader that steps down tells its followers, so that they need not wait for an election timeout.
 - A node that is cut off from the cluster refuses requests, so that its clients use another node (`connectivity`).
 - Each node measures how unhealthy it is (`Raft.set_severity`). An unhealthy leader transfers leadership to a healthier

@@ -88,7 +88,7 @@ class Leader:
     def tick(self, state: State, ticks: int) -> Transition | None:
         self._ticks += ticks
         self.replication.tick(state, ticks)
-        if self.transfer_target and self._ticks - self._transfer_started >= state.config.election_timeout_ticks:
+        if self.transfer_target and self._ticks - self._transfer_started >= state.election_timeout.usual_ticks:
             state.trace(TransferGivenUp(self.transfer_target))
             self.transfer_target = NO_NODE  # Accept proposals again.
         silent_ticks = self.replication.quorum_silent_ticks(state)
@@ -115,6 +115,11 @@ class Leader:
         """If only half of the voters are still running, start an election at once and let the tie-breaker decide it."""
         running = self.replication.active_nodes(state) - state.stopped
         return None if has_quorum(state.membership, running) else self._continue_with(state, running)
+
+    def message_progressed(self, node: NodeId) -> None:
+        """A follower that is sending or receiving a large message counts as responding, and as not stalled."""
+        self.replication.record_contact(node)
+        self._stalled_ticks = 0
 
     def _continue_with(self, state: State, nodes: set[NodeId]) -> Transition | None:
         """Start an election to continue with the half of the voters in `nodes`, if the tie-breaker can decide for it.
@@ -382,7 +387,7 @@ class Leader:
             return None
         self._healthier_ticks += ticks
         tried_ticks = self._healthier_ticks - 2 * state.config.heartbeat_interval_ticks
-        if tried_ticks > state.config.election_timeout_ticks:
+        if tried_ticks > state.election_timeout.usual_ticks:
             return self._resign(state, Loss.UNHEALTHY)
         if tried_ticks > 0 and not self.transfer_target:
             self.transfer_leadership(state, fitter)

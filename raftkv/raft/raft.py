@@ -205,6 +205,20 @@ class Raft:
         """Report that a peer's process is running, because this node has a new connection to it."""
         self._state.stopped.discard(node)
 
+    def message_progressed(self, node: NodeId) -> None:
+        """Report that more bytes of a large message from or to a peer have arrived. This counts as a sign of life,
+        because heartbeats and their responses might wait behind the message.
+        """
+        state, role = self._state, self._roles.role
+        if isinstance(role, Leader):
+            role.message_progressed(node)
+        elif node == state.leader and not state.leader_gone:
+            state.record_leader_contact()
+
+    def set_round_trip(self, ticks: int) -> None:
+        """Report the longest round trip to another voter. The election timeout is at least a few round trips."""
+        self._state.election_timeout.set_round_trip(ticks)
+
     def tie_breaker_read(self, record: TieBreakerRecord | None) -> None:
         """Pass the content of the tie-breaker's record; None if it cannot be read, or there is none.
 

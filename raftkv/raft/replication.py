@@ -7,6 +7,7 @@ all new entries in one message.
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Final
 
 from raftkv.raft.messages import AppendRequest, AppendResponse, HeartbeatRequest, HeartbeatResponse, Resigned
 from raftkv.raft.progress import InFlight, Progress, ProgressState
@@ -14,6 +15,11 @@ from raftkv.raft.quorum import has_quorum, quorum_index
 from raftkv.raft.state import State
 from raftkv.raft.status import FollowerStatus
 from raftkv.raft.types import NodeId
+
+PROBE_BYTES_MAX: Final = 4096
+"""A probe contains the follower's missing entries only if they are this small, as a new leader's NOOP is. It is repeated
+at every heartbeat until the follower answers, and larger copies would fill a slow link.
+"""
 
 
 class Replication:
@@ -58,7 +64,7 @@ class Replication:
         self._ticks += ticks
         for node, progress in [item for item in self._progress.items() if item[1].removed_at_index]:
             waited_ticks = self._ticks - progress.removed_tick
-            is_lost = progress.state is ProgressState.SNAPSHOT or waited_ticks > state.config.election_timeout_ticks
+            is_lost = progress.state is ProgressState.SNAPSHOT or waited_ticks > state.election_timeout.usual_ticks
             if progress.has_learned_removal or is_lost:
                 del self._progress[node]
 
@@ -145,6 +151,10 @@ class Replication:
         elif progress.state is ProgressState.REPLICATE and progress.match_index < progress.next_index - 1:
             self._ask_about_lost_appends(state, message.sender, progress)
 
+    def record_contact(self, node: NodeId) -> None:
+        if (progress := self._progress.get(node)) is not None:
+            self._heard(progress)
+
     def _heard(self, progress: Progress) -> None:
         progress.last_contact_tick = self._ticks
         progress.has_answered = True
@@ -213,7 +223,8 @@ class Replication:
             state.outbox.snapshots_wanted += (node,)
             return
         if progress.state is ProgressState.PROBE:
-            self._send_append(state, node, progress)
+            missing_bytes = log.bytes_between(progress.next_index - 1, log.last_index)
+            self._send_append(state, node, progress, empty=missing_bytes > PROBE_BYTES_MAX)
             return
         while progress.next_index <= log.last_index:
             self._send_append(state, node, progress)

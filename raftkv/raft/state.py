@@ -152,7 +152,7 @@ class State:
 
     @property
     def timeout_ticks(self) -> int:
-        """The current election timeout: the configured one, or a longer one if leaders were slow lately."""
+        """The current election timeout: the configured one, or a longer one if links or leaders are slow."""
         return self.election_timeout.timeout_ticks
 
     @property

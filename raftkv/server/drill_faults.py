@@ -26,7 +26,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.storage.files import FileSystem
 from raftkv.transport import PeerTransport
-from raftkv.transport.events import Received, TransportEvent
+from raftkv.transport.events import PeerProgress, Received, TransportEvent
 
 DEAF = frozenset({Fault.CUT, Fault.DEAF})
 MUTE = frozenset({Fault.CUT, Fault.MUTE})
@@ -90,7 +90,7 @@ def from_peers(
         return report
 
     def report_unless_deaf(event: TransportEvent) -> None:
-        if not (isinstance(event, Received) and faults.fault in DEAF):
+        if not (isinstance(event, (Received, PeerProgress)) and faults.fault in DEAF):
             report(event)
 
     return report_unless_deaf

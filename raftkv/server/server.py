@@ -255,6 +255,7 @@ class Server:
             verify_snapshot=verify_snapshot,
             tls=peer_tls,
             cluster_version=lambda: self._machine.records.cluster_version,
+            election_timeout_s=config.election_timeout_ms / 1000,
         )
         self._opened.push_async_callback(self._transport.close)
         self.node.on_new_term = self._transport.announce

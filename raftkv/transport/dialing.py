@@ -6,13 +6,16 @@ import asyncio
 import logging
 import os
 import ssl
-from collections.abc import Callable, Mapping
-from typing import Final, cast
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from typing import Any, Final, cast
 
 from raftkv.net.addresses import address_of, is_tls
 from raftkv.net.connect_reason import reason_of
+from raftkv.net.connecting import NEXT_ADDRESS_S, first_to_accept, resolved
 from raftkv.net.grpc_status import request_headers, timeout_header
 from raftkv.net.http2 import Connection, Http2Error, Limits
+from raftkv.net.lookup import is_ip_address
 from raftkv.pb.services import Method, methods
 from raftkv.transport.peer_stream import NotConnected, PeerStream
 
@@ -21,8 +24,10 @@ log = logging.getLogger("raftkv.transport")
 PEER: Final[Mapping[str, Method]] = methods()["raftkv.peer.Peer"]
 """Methods of the gRPC service that members offer to each other, by method name."""
 STREAM_PATH: Final = PEER["Stream"].path
-DIAL_WAIT_S: Final = 1.0
-"""Timeout for opening a connection to a peer."""
+LOOKUP_WAIT_S: Final = 10.0
+"""Timeout for looking up a peer's name. By default, a resolver waits five seconds before it asks the next server."""
+DIAL_WAIT_S: Final = 2.0
+"""Default timeout for opening a connection, as in etcd. TLS adds as much again."""
 LINGER_S: Final = 1.0
 LIMITS: Final = Limits()
 
@@ -32,11 +37,17 @@ ClientContext = Callable[[], ssl.SSLContext]
 
 
 async def dial(
-    address: str, path: str = STREAM_PATH, *, timeout_s: float | None = None, tls: ClientContext | None = None
+    address: str,
+    path: str = STREAM_PATH,
+    *,
+    timeout_s: float | None = None,
+    tls: ClientContext | None = None,
+    wait_s: float = DIAL_WAIT_S,
 ) -> PeerStream:
     """Call a method of the peer at `host:port` or `https://host:port`. The connection is closed with the stream.
 
-    `timeout_s` is sent to the peer with the call. `tls` is None if this node has no certificate.
+    `timeout_s` is sent to the peer with the call. `tls` is None if this node has no certificate. `wait_s` limits
+    the time for connecting, after the lookup of the name.
 
     Raises:
         NotConnected: the connection failed.
@@ -49,22 +60,42 @@ async def dial(
     place = address_of(address) if context else address
     host, _, port = place.rpartition(":")
     host = host.strip("[]")
-    loop = asyncio.get_running_loop()
     headers = request_headers(place, path, is_secure=context is not None) + timeout_header(timeout_s)
+    dialed = _Dialed(headers)
     try:
-        async with asyncio.timeout(DIAL_WAIT_S):
-            _, dialed = await loop.create_connection(
-                lambda: _Dialed(headers), host, int(port), ssl=context, server_hostname=host if context else None
-            )
-    except TimeoutError:
-        raise NotConnected(f"no connection within {DIAL_WAIT_S:g} s") from None
+        await _connect(dialed, host, int(port), context, wait_s)
     except ssl.SSLError as error:
         raise NotConnected(f"TLS failed: {getattr(error, 'verify_message', '') or error.reason or error}") from None
     except OSError as error:
         raise NotConnected(_reason(error)) from None
-    except ValueError:  # `create_connection` raises ValueError for an invalid host name.
+    except ValueError:  # The lookup raises ValueError for an invalid host name.
         raise NotConnected(f"{host!r} is not a valid host name") from None
     return dialed.stream
+
+
+async def _connect(dialed: _Dialed, host: str, port: int, context: ssl.SSLContext | None, wait_s: float) -> None:
+    """Open the connection. Each step has its own time limit, and raises NotConnected if it takes too long."""
+    loop = asyncio.get_running_loop()
+    security: dict[str, Any] = {"ssl": context, "server_hostname": host} if context else {}
+    if is_ip_address(host):
+        async with _step("no connection", 2 * wait_s if context else wait_s):
+            await loop.create_connection(lambda: dialed, host, port, **security)
+        return
+    async with _step("no answer from the name server", LOOKUP_WAIT_S):
+        addresses = await resolved(host, port)
+    async with _step("no connection", wait_s + (len(addresses) - 1) * NEXT_ADDRESS_S):
+        connected = await first_to_accept(addresses)
+    async with _step("no TLS handshake", wait_s):
+        await loop.create_connection(lambda: dialed, sock=connected, **security)
+
+
+@asynccontextmanager
+async def _step(failure: str, limit_s: float) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(limit_s):
+            yield
+    except TimeoutError:
+        raise NotConnected(f"{failure} within {limit_s:g} s") from None
 
 
 def _reason(error: OSError) -> str:

@@ -40,6 +40,8 @@ log = logging.getLogger("raftkv.transport")
 
 ASK_EVERY_S = 1.0
 ASK_WAIT_S = 1.0
+ROUND_WAIT_S = 1.25
+"""A call that takes longer, as with a slow name server, continues without delaying the calls to other peers."""
 CALL_AGAIN_S = 0.05
 LEAD_WAIT_S = 5.0
 """Timeout for a membership change if the caller sent no deadline."""
@@ -190,17 +192,23 @@ class Discovery:
         """
         now = asyncio.get_running_loop().time
         began = now()
-        while True:
-            # Count the interval from the start of the previous round. A call to a host that is down lasts until its
-            # timeout, and an additional pause would delay noticing that the host is back.
-            await asyncio.sleep(began + ASK_EVERY_S - now())
-            began = now()
-            in_doubt, self._must_ask_again = self._must_ask_again, False
-            asked = [link for link in self._links() if not link.is_connected or (in_doubt and not link.is_unverified)]
-            await asyncio.gather(*map(self.ask, asked))
-            if self._unverified is not None and not self._lacks_members():
-                self._unverified = None
-                self._on_newer()
+        calls: dict[PeerLink, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                # Count the interval from the start of the previous round. A call to a host that is down lasts until its
+                # timeout, and an additional pause would delay noticing that the host is back.
+                await asyncio.sleep(began + ASK_EVERY_S - now())
+                began = now()
+                in_doubt, self._must_ask_again = self._must_ask_again, False
+                calls = {link: call for link, call in calls.items() if not call.done()}
+                for link in self._links():
+                    if link not in calls and (not link.is_connected or (in_doubt and not link.is_unverified)):
+                        calls[link] = tasks.create_task(self.ask(link))
+                if calls:
+                    await asyncio.wait(calls.values(), timeout=ROUND_WAIT_S)
+                if self._unverified is not None and not self._lacks_members():
+                    self._unverified = None
+                    self._on_newer()
 
     async def keep_calling(self, link: PeerLink) -> None:
         """Wait until a dead peer on this host opens its port again, and then exchange member tables with it at once.

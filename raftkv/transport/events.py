@@ -33,6 +33,21 @@ class PeerConnected:
 
 
 @immutable
+class PeerProgress:
+    """More bytes of a large message from or to a peer have arrived. Heartbeats might wait behind this message."""
+
+    node: NodeId
+
+
+@immutable
+class RoundTripMeasured:
+    """The round trip to a peer has changed. It is 0 at the start of a stream."""
+
+    node: NodeId
+    round_trip_s: float
+
+
+@immutable
 class PeerLost:
     """The stream to a peer broke. Messages that were being sent might be lost."""
 
@@ -89,6 +104,8 @@ TransportEvent = (
     Received
     | SnapshotReceived
     | PeerConnected
+    | PeerProgress
+    | RoundTripMeasured
     | PeerLost
     | PeerDead
     | PeerLoad

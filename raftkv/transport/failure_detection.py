@@ -14,60 +14,79 @@ Mistaking a live peer for a dead one costs one election, and never affects safet
 from __future__ import annotations
 
 import asyncio
-import errno
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+
+from raftkv.net.connecting import resolved
+from raftkv.net.lookup import is_ip_address
 
 DIAL_WAIT_S = 0.1
-"""Timeout of one attempt to connect to a peer. A refused connection is reported long before this timeout ends."""
+"""Timeout of a lookup, or of an attempt to connect to a nearby peer. A refusal is reported long before it ends."""
 EVIDENCE_WAITS_S = (0.0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1)
 """Delay before each attempt to connect to a peer whose stream broke."""
 
 
-async def has_died(peer: Callable[[], tuple[Collection[str], Sequence[str]]], is_back: Callable[[], bool]) -> bool:
+async def has_died(
+    peer: Callable[[], tuple[Collection[str], Sequence[str]]], is_back: Callable[[], bool], round_trip_s: float = 0.0
+) -> bool:
     """Return whether a peer's process has ended, after the stream to this peer broke. Several attempts to connect are
     necessary, because a process that is ending closes its sockets one after the other.
 
     Args:
         peer: returns the addresses of the peer's peer URLs, and those of its client URLs.
         is_back: returns whether the peer has a new stream to this node.
+        round_trip_s: the last round trip to the peer, which extends the timeouts.
     """
     for wait_s in EVIDENCE_WAITS_S:
         await asyncio.sleep(wait_s)
         if is_back():
             return False
-        if await is_refused(*peer()):
+        if await is_refused(*peer(), wait_s=DIAL_WAIT_S + 2 * round_trip_s):
             return not is_back()
     return False
 
 
-async def is_refused(addresses: Collection[str], clients: Sequence[str]) -> bool:
+async def is_refused(addresses: Collection[str], clients: Sequence[str], *, wait_s: float = DIAL_WAIT_S) -> bool:
     """Whether a port of the peer refuses connections, and none of `addresses` keeps a connection open."""
-    refusals = await asyncio.gather(*map(_refuses, (*addresses, *clients)))
-    return any(refusals) and not any(await asyncio.gather(*map(_accepts, addresses)))
+    peer_ports = await _ports_of(addresses)
+    client_ports = await _ports_of(clients)
+    refusals = await asyncio.gather(*(_refuses(*port, wait_s) for port in (*peer_ports, *client_ports)))
+    return any(refusals) and not any(await asyncio.gather(*(_accepts(*port, wait_s) for port in peer_ports)))
 
 
-async def _refuses(address: str) -> bool:
+async def _ports_of(addresses: Iterable[str]) -> list[tuple[str, int]]:
+    """Return the IP addresses and ports behind these addresses. A name that cannot be looked up at once has none."""
+    found = []
+    for address in addresses:
+        with suppress(OSError, ValueError):  # An invalid host name or port causes a ValueError.
+            host, port = _split(address)
+            if is_ip_address(host):
+                found.append((host, port))
+                continue
+            async with asyncio.timeout(DIAL_WAIT_S):
+                found += [one[:2] for _, one in await resolved(host, port)]
+    return found
+
+
+async def _refuses(host: str, port: int, wait_s: float) -> bool:
     try:
-        async with asyncio.timeout(DIAL_WAIT_S):
-            _, writer = await asyncio.open_connection(*_split(address))
-    except OSError as error:
-        # For a host name with several addresses, only the text of the exception contains the error numbers.
-        return isinstance(error, ConnectionRefusedError) or f"[Errno {errno.ECONNREFUSED}]" in str(error)
-    except ValueError:  # An invalid host name causes a ValueError.
-        return False
+        async with asyncio.timeout(wait_s):
+            _, writer = await asyncio.open_connection(host, port)
+    except (OSError, ValueError) as error:
+        return isinstance(error, ConnectionRefusedError)
     writer.close()
     return False
 
 
-async def _accepts(address: str) -> bool:
+async def _accepts(host: str, port: int, wait_s: float) -> bool:
     """Whether the server accepts a connection and either keeps it open or sends data, as gRPC's library does at once."""
     try:
-        async with asyncio.timeout(DIAL_WAIT_S):
-            reader, writer = await asyncio.open_connection(*_split(address))
-    except (OSError, TimeoutError, ValueError):
+        async with asyncio.timeout(wait_s):
+            reader, writer = await asyncio.open_connection(host, port)
+    except (OSError, ValueError):
         return False
     try:
-        async with asyncio.timeout(DIAL_WAIT_S):
+        async with asyncio.timeout(wait_s):
             return bool(await reader.read(1))
     except TimeoutError:
         return True

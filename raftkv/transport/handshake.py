@@ -14,10 +14,12 @@ from raftkv.version import CLUSTER_VERSION
 
 PROTOCOL_VERSION = 1
 """Value of the field `protocol_version` in every `Hello`: released versions of raftkv refuse any other value."""
-PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 3
+PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 4
 """Lowest and highest version of the peer protocol that this node supports."""
 PACKED_FIELD = 3
 """From this protocol on, a node reads the field `Frame.packed` (`raftkv.transport.packed`)."""
+PACED = 4
+"""From this protocol on, a node reads frames in pieces, and takes part in `raftkv.transport.pace`."""
 
 
 class PeerIdentities(Protocol):

@@ -1,7 +1,7 @@
 """The connection to one peer: two bounded queues of messages, and at most one open stream.
 
 Heartbeats and votes have a separate queue, so that they do not wait behind log entries. If heartbeats arrive too late,
-a busy follower might start an election.
+a busy follower might start an election. A large frame is sent in pieces, so that they can overtake it, too.
 """
 
 from __future__ import annotations
@@ -11,11 +11,14 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import AppendRequest, Message, ProposeRequest
 from raftkv.raft.types import NodeId
+from raftkv.transport.handshake import PACED, PACKED_FIELD
+from raftkv.transport.pace import Pace
 from raftkv.transport.packed import frame_around, pack
-from raftkv.transport.peer_stream import PeerStream
+from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX, PeerStream
 from raftkv.wire import FrameEncoder
 
 log = logging.getLogger("raftkv.transport")
@@ -24,7 +27,11 @@ _BULK = (AppendRequest, ProposeRequest)
 """Messages that contain log entries or proposals."""
 QUEUE_MESSAGES_MAX = 4096
 FRAME_BYTES_MAX = 1024 * 1024
-"""No more entries are added to a frame of this size. An urgent message waits for at most one such frame."""
+"""No more entries are added to a frame of this size."""
+PIECE_BYTES = 255 * 1024
+"""A larger frame is sent in pieces of this size, each of which fits into one HTTP/2 frame."""
+SLOW_PIECE_BYTES = 16 * 1024
+"""The size of a piece on a slow link, which takes 26 ms at 5 Mbit/s."""
 
 _encode = FrameEncoder().encode
 """Shared by all links, because followers usually receive the same messages."""
@@ -80,7 +87,10 @@ class PeerLink:
         self._urgent: deque[Message] = deque()
         self._bulk: deque[Message] = deque()
         self._stream: PeerStream | None = None
-        self._takes_packed = False
+        self._protocol = 1
+        self._pace: Pace | None = None
+        self._rest = memoryview(b"")
+        """The part of a large frame that was not sent yet."""
         self._sent_bytes = 0
         """Total size, in bytes, of the messages that were sent to this peer on earlier streams."""
         self._received_bytes = 0
@@ -136,13 +146,13 @@ class PeerLink:
         self._is_disconnecting = True
         self.flush()
 
-    def attach(self, stream: PeerStream, *, takes_packed: bool = False) -> None:
+    def attach(self, stream: PeerStream, pace: Pace | None = None, *, protocol: int = 1) -> None:
         """Use a new stream, and close the older one, which must be broken if the peer has opened another.
 
-        `takes_packed` says whether the peer reads the field `Frame.packed`.
+        `protocol` is the highest one that the peer supports.
         """
         older, self._stream = self._stream, stream
-        self._takes_packed = takes_packed
+        self._pace, self._protocol = pace, protocol
         self.error = None
         self._has_disconnected = False
         self._clear()
@@ -165,7 +175,7 @@ class PeerLink:
         stream = self._stream
         if stream is None or self._has_disconnected:
             return
-        while (self._urgent or self._bulk) and stream.has_room:
+        while (self._urgent or self._bulk or self._rest) and stream.has_room:
             try:
                 frame = self._next_frame()
             except Exception as error:
@@ -185,20 +195,59 @@ class PeerLink:
     def _clear(self) -> None:
         self._urgent.clear()
         self._bulk.clear()
+        self._rest = memoryview(b"")
 
     def _next_frame(self) -> bytes:
-        """Return a frame with all urgent messages, and as many others as fit."""
-        if self._takes_packed and len(self._urgent) + len(self._bulk) == 1:
-            queue = self._urgent or self._bulk
-            if (packed := pack(queue[0])) is not None:
-                queue.clear()
-                return frame_around(packed)
-        parts = []
-        while self._urgent:
-            parts.append(_encode(self._urgent.popleft()))
-        size = 0
-        while self._bulk and size < FRAME_BYTES_MAX:
-            part = _encode(self._bulk.popleft())
-            parts.append(part)
-            size += len(part)
-        return b"".join(parts)
+        """Return a frame with all urgent messages and as many others as fit, or the next piece of a large frame."""
+        if self._rest:
+            return _frame_from(self._urgent) if self._urgent else self._next_piece()
+        queue = self._urgent or self._bulk
+        is_single = len(self._urgent) + len(self._bulk) == 1
+        if is_single and self._protocol >= PACKED_FIELD and (packed := pack(queue[0])) is not None:
+            queue.clear()
+            urgent, frame = b"", frame_around(packed)
+        else:
+            urgent, frame = _frame_from(self._urgent), _frame_from(self._bulk)
+        if len(frame) <= SLOW_PIECE_BYTES or self._protocol < PACED or len(frame) <= self._piece_bytes:
+            return urgent + frame
+        self._rest = memoryview(frame)
+        return urgent or self._next_piece()
+
+    def _next_piece(self) -> bytes:
+        size = self._piece_bytes
+        piece, rest = self._rest[:size], self._rest[size:]
+        self._rest = rest or memoryview(b"")  # An empty view would keep the whole frame in memory.
+        return peer_pb2.Frame(piece=bytes(piece), is_last_piece=not rest).SerializeToString()
+
+    @property
+    def _piece_bytes(self) -> int:
+        return SLOW_PIECE_BYTES if self._pace is not None and self._pace.is_slow else PIECE_BYTES
+
+
+def _frame_from(queue: deque[Message]) -> bytes:
+    """Remove as many messages from the queue as fit into a frame, and return this frame."""
+    parts = []
+    size = 0
+    while queue and size < FRAME_BYTES_MAX:
+        parts.append(_encode(queue.popleft()))
+        size += len(parts[-1])
+    return b"".join(parts)
+
+
+class Pieces:
+    """Joins the pieces of a large frame that arrive on one stream."""
+
+    def __init__(self) -> None:
+        self._pieces: list[bytes] = []
+        self.size_bytes = 0
+
+    def add(self, piece: bytes, *, is_last: bool) -> bytes | None:
+        """Add a piece. Returns the whole frame if it is complete. Raises PeerError if it is too large."""
+        self._pieces.append(piece)
+        self.size_bytes += len(piece)
+        if self.size_bytes > MESSAGE_BYTES_MAX:
+            raise PeerError(f"a frame in pieces has more than {MESSAGE_BYTES_MAX} bytes")
+        if not is_last:
+            return None
+        pieces, self._pieces, self.size_bytes = self._pieces, [], 0
+        return b"".join(pieces)

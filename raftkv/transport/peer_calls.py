@@ -16,7 +16,7 @@ from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import MethodCounts, Rpc, parsed
 from raftkv.pb import rpc_pb2
 from raftkv.pb.services import Method, method_at
-from raftkv.transport.dialing import PEER, ClientContext, dial
+from raftkv.transport.dialing import DIAL_WAIT_S, PEER, ClientContext, dial
 from raftkv.transport.peer_stream import NotConnected
 
 SHARED_CALL_S: Final = 5.0
@@ -48,11 +48,11 @@ async def call_method(
     address: str, method: Method, request: Message, *, timeout_s: float, tls: ClientContext | None = None
 ) -> Any:
     """Call any method that the member serves on its peer port. See `call_peer`."""
-    stream = await dial(address, method.path, timeout_s=timeout_s, tls=tls)
+    stream = await dial(address, method.path, timeout_s=timeout_s, tls=tls, wait_s=min(timeout_s, DIAL_WAIT_S))
     try:
         stream.send(request.SerializeToString())
         stream.finish()
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(stream.extended(timeout_s)):
             response = await stream.receive()
         return method.response_type.FromString(response)
     except TimeoutError:

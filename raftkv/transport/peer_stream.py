@@ -17,6 +17,7 @@ from raftkv.net.grpc_status import end_in_headers
 from raftkv.net.http2 import Connection, ErrorCode
 from raftkv.net.http2.hpack import Fields
 from raftkv.net.listeners.served import Served
+from raftkv.transport.tcp_info import tcp_info
 
 MESSAGE_BYTES_MAX: Final = REQUEST_BYTES_MAX + (8 << 20)
 """Maximum size of a message from an identified peer. It allows for a megabyte of entries, plus an entry that contains
@@ -24,6 +25,8 @@ the largest request.
 """
 HELLO_BYTES_MAX: Final = 64 << 10
 """Maximum size of a message from a caller that is not identified yet. A `Hello` has only a few hundred bytes."""
+ROUND_TRIPS_A_RESPONSE: Final = 4
+"""A new connection needs several round trips for a larger message, or after a lost packet."""
 CLOSED: Final = "the connection was closed"
 
 
@@ -54,6 +57,7 @@ class PeerStream(Served):
         "_is_dialed",
         "_is_open",
         "_messages",
+        "_on_incomplete",
         "_on_message",
         "_on_room",
         "_received",
@@ -81,6 +85,7 @@ class PeerStream(Served):
         self.received_bytes = 0
         self._on_message: Callable[[bytes], None] | None = None
         self._on_room: Callable[[], None] | None = None
+        self._on_incomplete: Callable[[], None] | None = None
 
     # Events of the HTTP/2 connection ----------------------------------------------------------------------------------
 
@@ -101,12 +106,18 @@ class PeerStream(Served):
         if self._on_message is None:
             self._received += messages
             self._wakeup.set()
+        elif not messages:
+            self._incomplete()
         else:
             for message in messages:
                 if not self.ended.done():  # The callback for an earlier message might have closed the stream.
                     self._on_message(message)
         if is_last:
             self._end(CLOSED if self.status is None or not self.status[1] else self.status[1])
+
+    def _incomplete(self) -> None:
+        if self._on_incomplete is not None and not self.ended.done():
+            self._on_incomplete()
 
     def lost(self) -> None:
         self._end(CLOSED)
@@ -133,13 +144,26 @@ class PeerStream(Served):
             await self._wakeup.wait()
         return self._received.popleft()
 
-    def start_receiving(self, on_message: Callable[[bytes], None], on_room: Callable[[], None]) -> None:
-        """After the handshake: call `on_message` with each message, and `on_room` when more can be sent."""
+    def start_receiving(
+        self,
+        on_message: Callable[[bytes], None],
+        on_room: Callable[[], None],
+        on_incomplete: Callable[[], None] | None = None,
+    ) -> None:
+        """After the handshake: call `on_message` with each message, `on_room` when more can be sent, and
+        `on_incomplete` when only a part of a message has arrived.
+        """
+        self._on_incomplete = on_incomplete
+        self.carrier.on_incomplete = self._incomplete
         self._messages.size_max = MESSAGE_BYTES_MAX
         self._on_room = on_room
         self._on_message = on_message
         while self._received and not self.ended.done():
             on_message(self._received.popleft())
+
+    def extended(self, timeout_s: float) -> float:
+        """Return the timeout for a response, extended by the time that the network needs for it."""
+        return timeout_s + ROUND_TRIPS_A_RESPONSE * tcp_info(self.socket).round_trip_s
 
     @property
     def has_room(self) -> bool:

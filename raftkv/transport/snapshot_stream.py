@@ -7,31 +7,37 @@ Files are accessed on worker threads, so that a slow disk does not stall the eve
 from __future__ import annotations
 
 import asyncio
+import errno
 import hashlib
 import os
+import shutil
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
 from google.protobuf.message import DecodeError
 
 from raftkv import wire
-from raftkv.errors import PeerError
+from raftkv.errors import Code, PeerError, ResourceExhausted
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId
-from raftkv.transport.dialing import PEER, ClientContext, dial
+from raftkv.transport.dialing import DIAL_WAIT_S, PEER, ClientContext, dial
+from raftkv.transport.peer_stream import PeerStream
+from raftkv.transport.tcp_info import tcp_info
 from raftkv.transport.thread_file import ThreadFile
+
+T = TypeVar("T")
 
 SNAPSHOT_PATH = PEER["InstallSnapshot"].path
 CHUNK_BYTES = 512 * 1024
 INCOMING_PREFIX = "incoming-"
 CHUNK_TIMEOUT_S = 30.0
-"""If the receiver reads no chunk for this long, its disk is assumed to hang. TCP cannot detect that, because the
-receiver's host still responds.
+"""If the receiver takes no byte for this long, its disk is assumed to hang. TCP does not end such a connection, because
+the receiver's host still responds.
 """
 RESULT_TIMEOUT_S = 60.0
 STORED_BYTES_PER_S = 10_000_000
@@ -49,32 +55,36 @@ async def send_snapshot(
     chunk_timeout_s: float = CHUNK_TIMEOUT_S,
     result_timeout_s: float = RESULT_TIMEOUT_S,
     tls: ClientContext | None = None,
+    dial_wait_s: float = DIAL_WAIT_S,
 ) -> int:
     """Send the snapshot file at `path` to a member. Returns the index up to which both logs then match.
 
     After the last chunk, the result may take `result_timeout_s`, plus a second per `STORED_BYTES_PER_S` bytes.
 
     Raises:
-        PeerError: the peer refused the snapshot or is too slow, or the stream broke.
+        PeerError: the peer refused the snapshot or stopped reading, or the stream broke.
+        ResourceExhausted: the peer could not store the snapshot.
         OSError: the file could not be read.
     """
-    result_timeout_s += (await asyncio.to_thread(path.stat)).st_size / STORED_BYTES_PER_S
-    stream = await dial(address, SNAPSHOT_PATH, tls=tls)
-    limit_s = chunk_timeout_s
+    stat = await asyncio.to_thread(path.stat)
+    result_timeout_s += stat.st_size / STORED_BYTES_PER_S
+    # On a file system with compression, the file takes less space than its size.
+    disk_bytes = min(stat.st_size, 512 * stat.st_blocks)
+    header = peer_pb2.SnapshotChunk(hello=hello, message=wire.encode_message(message), disk_bytes=disk_bytes)
+    stream = await dial(address, SNAPSHOT_PATH, tls=tls, wait_s=dial_wait_s)
     try:
-        async with aclosing(_chunks_of(hello, message, path)) as chunks:
+        async with aclosing(_chunks_of(header, path)) as chunks:
             async for chunk in chunks:
                 if stream.ended.done():  # The receiver has ended the stream, and `receive` below raises the reason.
                     break
                 stream.send(chunk.SerializeToString())
-                async with asyncio.timeout(chunk_timeout_s):
-                    await stream.room()
+                await _while_progressing(stream, stream.room, chunk_timeout_s)
         stream.finish()
-        limit_s = result_timeout_s
-        async with asyncio.timeout(result_timeout_s):
-            result = peer_pb2.SnapshotResult.FromString(await stream.receive())
-    except TimeoutError:
-        raise PeerError(f"no progress for {limit_s:g} s") from None
+        result = peer_pb2.SnapshotResult.FromString(await _while_progressing(stream, stream.receive, result_timeout_s))
+    except PeerError:
+        if stream.status is not None and stream.status[0] == Code.RESOURCE_EXHAUSTED:
+            raise ResourceExhausted(stream.status[1]) from None
+        raise
     except DecodeError:
         raise PeerError("malformed response") from None
     finally:
@@ -82,11 +92,21 @@ async def send_snapshot(
     return result.match_index
 
 
-async def _chunks_of(
-    hello: peer_pb2.Hello, message: InstallSnapshot, path: Path
-) -> AsyncGenerator[peer_pb2.SnapshotChunk, None]:
+async def _while_progressing(stream: PeerStream, wait: Callable[[], Awaitable[T]], silence_s: float) -> T:
+    """Return the result of `wait`. Raises PeerError if the receiver acknowledges no byte for `silence_s` before."""
+    while True:
+        acked_bytes = tcp_info(stream.socket).acked_bytes
+        try:
+            async with asyncio.timeout(silence_s):
+                return await wait()
+        except TimeoutError:
+            if tcp_info(stream.socket).acked_bytes == acked_bytes:
+                raise PeerError(f"no progress for {silence_s:g} s") from None
+
+
+async def _chunks_of(header: peer_pb2.SnapshotChunk, path: Path) -> AsyncGenerator[peer_pb2.SnapshotChunk, None]:
     """Yield the header, the data of the file in chunks, and the digest of the data."""
-    yield peer_pb2.SnapshotChunk(hello=hello, message=wire.encode_message(message))
+    yield header
     digest = hashlib.sha256()
     file = ThreadFile(lambda: path.open("rb"))
     try:
@@ -109,10 +129,13 @@ async def receive_snapshot(
     Raises:
         PeerError: the sender is unknown, or the stream is malformed or incomplete.
         CorruptionError: the sender's data is damaged.
-        OSError: the file could not be written.
+        OSError: the file could not be written, or would not fit on the disk.
     """
-    message = await _check_header(await anext(chunks, None), check_hello)
-    file = ThreadFile(partial(_new_file, directory))
+    first = await anext(chunks, None)
+    if first is None:
+        raise PeerError("a snapshot stream without a first chunk")
+    message = await _check_header(first, check_hello)
+    file = ThreadFile(partial(_new_file, directory, first.disk_bytes))
     try:
         await _receive_data(chunks, file)
         path = await file.use(_sync_and_close)
@@ -124,10 +147,8 @@ async def receive_snapshot(
 
 
 async def _check_header(
-    first: peer_pb2.SnapshotChunk | None, check_hello: Callable[[peer_pb2.Hello], Awaitable[NodeId]]
+    first: peer_pb2.SnapshotChunk, check_hello: Callable[[peer_pb2.Hello], Awaitable[NodeId]]
 ) -> InstallSnapshot:
-    if first is None:
-        raise PeerError("a snapshot stream without a first chunk")
     sender = await check_hello(first.hello)
     message = wire.decode_message(first.message)
     is_ours = (message.sender, message.receiver) == (sender, first.hello.receiver)
@@ -148,7 +169,11 @@ async def _receive_data(chunks: AsyncIterator[peer_pb2.SnapshotChunk], file: Thr
     raise PeerError("a snapshot stream ended before its digest")
 
 
-def _new_file(directory: Path) -> BinaryIO:
+def _new_file(directory: Path, disk_bytes: int) -> BinaryIO:
+    """Create the file only if it will fit, because a node whose disk is full cannot write its log, and stops."""
+    free = shutil.disk_usage(directory).free
+    if free < disk_bytes:
+        raise OSError(errno.ENOSPC, f"the snapshot has {disk_bytes:,} bytes, and {free:,} are free on the disk")
     handle, name = tempfile.mkstemp(prefix=INCOMING_PREFIX, dir=directory)
     os.close(handle)
     return Path(name).open("wb")

@@ -17,7 +17,7 @@ from raftkv.net.listeners.served import Port
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import Message
 from raftkv.raft.types import NodeId
-from raftkv.transport.dialing import ClientContext, dial
+from raftkv.transport.dialing import DIAL_WAIT_S, ClientContext, dial
 from raftkv.transport.events import (
     DataRefused,
     PeerConnected,
@@ -30,8 +30,9 @@ from raftkv.transport.events import (
     TransportEvent,
 )
 from raftkv.transport.failure_detection import has_died
-from raftkv.transport.handshake import PACKED_FIELD, Handshake, counts_as_removal, version_known
-from raftkv.transport.link import PeerLink
+from raftkv.transport.handshake import PACED, Handshake, counts_as_removal, version_known
+from raftkv.transport.link import PeerLink, Pieces
+from raftkv.transport.pace import Pace
 from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
 
@@ -60,6 +61,7 @@ class Streams:
         report: called with every event.
         on_dead: called when the process of a peer has ended.
         start: starts a background task.
+        dial_wait_s: timeout for opening a connection.
     """
 
     def __init__(
@@ -74,6 +76,7 @@ class Streams:
         on_dead: Callable[[PeerLink], None],
         start: Callable[[Coroutine[Any, Any, None], str], asyncio.Task[None]],
         tls: ClientContext | None = None,
+        dial_wait_s: float = DIAL_WAIT_S,
     ) -> None:
         self._node_id = node_id
         self._links = links
@@ -86,6 +89,7 @@ class Streams:
         self._on_dead = on_dead
         self._start = start
         self._tls = tls
+        self._dial_wait_s = dial_wait_s
         self._redial_signal: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Resolved by `redial_now`."""
 
@@ -123,11 +127,11 @@ class Streams:
 
     async def _dial(self, link: PeerLink) -> None:
         """Open a single stream to the peer, and return when the stream has ended."""
-        stream = await dial(link.address, tls=self._tls)
+        stream = await dial(link.address, tls=self._tls, wait_s=self._dial_wait_s)
         try:
             stream.send(peer_pb2.Frame(hello=self._handshake.hello(link.node)).SerializeToString())
             # `asyncio.wait_for` is not used here, because it can ignore a cancellation in Python 3.11.
-            async with asyncio.timeout(HELLO_WAIT_S):
+            async with asyncio.timeout(stream.extended(HELLO_WAIT_S)):
                 first = _frame_of(await stream.receive())
             if first.data_refused or first.removed or first.diverged:
                 self._report_refusal(link, first)
@@ -160,7 +164,7 @@ class Streams:
 
     async def _welcome(self, stream: PeerStream, caller: str) -> None:
         try:
-            async with asyncio.timeout(HELLO_WAIT_S):
+            async with asyncio.timeout(stream.extended(HELLO_WAIT_S)):
                 first = _frame_of(await stream.receive())
         except TimeoutError:
             stream.refuse("no Hello was received")
@@ -215,7 +219,8 @@ class Streams:
     async def _run(self, link: PeerLink, stream: PeerStream, hello: peer_pb2.Hello) -> None:
         """Send and receive messages until the stream ends, and then report an event to the node."""
         reason = CLOSED
-        link.attach(stream, takes_packed=hello.protocol_highest >= PACKED_FIELD)
+        pace = Pace(link.node, stream, self._report, is_mutual=hello.protocol_highest >= PACED)
+        link.attach(stream, pace, protocol=hello.protocol_highest)
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
         link.zone = hello.zone
@@ -224,13 +229,15 @@ class Streams:
         self._report(PeerConnected(link.node))
         log.debug("connected with %s", link.name)
         try:
-            stream.start_receiving(partial(self._receive, link, stream), link.flush)
+            pace.start()
+            stream.start_receiving(partial(self._receive, link, stream, pace, Pieces()), link.flush, pace.arriving)
             while not stream.ended.done():
-                await self._watch(link, stream)
+                await self._watch(link, stream, KEEPALIVE_S + 2 * pace.round_trip_s)
             reason = stream.ended.result()
         finally:
+            pace.stop()
             if link.detach(stream, reason):
-                self._report_loss(link, reason)
+                self._report_loss(link, reason, pace.round_trip_s)
 
     def announce(self, links: Iterable[PeerLink]) -> None:
         """Send this member's claim (the description of its log) to these peers. If a peer's last claim conflicts with
@@ -254,32 +261,41 @@ class Streams:
         self._histories.accepted(link.node, link.claim)
         return True
 
-    async def _watch(self, link: PeerLink, stream: PeerStream) -> None:
-        """Ping the peer if it is silent for `KEEPALIVE_S`, and close the stream if it does not respond."""
+    async def _watch(self, link: PeerLink, stream: PeerStream, silence_s: float) -> None:
+        """Ping the peer if it is silent for `silence_s`, and close the stream if it does not respond."""
         signs = stream.carrier.signs_of_life
-        await asyncio.wait([stream.ended], timeout=KEEPALIVE_S)
+        await asyncio.wait([stream.ended], timeout=silence_s)
         if stream.ended.done() or stream.carrier.signs_of_life != signs:
             return
         stream.ping()
-        await asyncio.wait([stream.ended], timeout=KEEPALIVE_S)
+        await asyncio.wait([stream.ended], timeout=silence_s)
         if not stream.ended.done() and stream.carrier.signs_of_life == signs:
             log.debug("%s does not respond to a ping", link.name)
             stream.close("no response to a ping")
 
-    def _receive(self, link: PeerLink, stream: PeerStream, data: bytes) -> None:
-        packed = packed_in(data)
+    def _receive(self, link: PeerLink, stream: PeerStream, pace: Pace, pieces: Pieces, data: bytes) -> None:
         try:
-            messages = [unpack(packed, link.node, self._node_id)] if packed else self._decode(link, stream, data)
+            if packed := packed_in(data):
+                messages = [unpack(packed, link.node, self._node_id)]
+            else:
+                frame = _frame_of(data)
+                if piece := frame.piece:
+                    frame = _frame_of(pieces.add(piece, is_last=frame.is_last_piece) or b"")
+                pace.receive(frame)
+                messages = self._decode(link, stream, frame)
         except PeerError as error:
             log.warning("closing the stream with %s: %s", link.name, error)
             stream.close(str(error))
             return
+        if pieces.size_bytes:
+            pace.arriving()
+        else:
+            pace.arrived()
         if messages:
             self._report(Received(messages))
 
-    def _decode(self, link: PeerLink, stream: PeerStream, data: bytes) -> list[Message]:
+    def _decode(self, link: PeerLink, stream: PeerStream, frame: peer_pb2.Frame) -> list[Message]:
         """Decode the messages in a protobuf frame. Raises PeerError."""
-        frame = _frame_of(data)
         if frame.data_refused or frame.removed or frame.diverged:
             self._report_refusal(link, frame)
         if frame.HasField("claim"):
@@ -313,16 +329,18 @@ class Streams:
             self._report(Removed(link.name))
         raise PeerError("this member was removed from the cluster")
 
-    def _report_loss(self, link: PeerLink, reason: str) -> None:
+    def _report_loss(self, link: PeerLink, reason: str, round_trip_s: float) -> None:
         log.debug("lost %s: %s", link.name, reason)
         self._report(PeerLost(link.node, reason))
         # If the link was removed, this node is stopping or the peer has left the cluster, so the peer is not checked.
         if self._links.get(link.node) is link:
-            self._start(self._check_if_dead(link), f"raftkv-evidence-{link.name}")
+            self._start(self._check_if_dead(link, round_trip_s), f"raftkv-evidence-{link.name}")
 
-    async def _check_if_dead(self, link: PeerLink) -> None:
+    async def _check_if_dead(self, link: PeerLink, round_trip_s: float) -> None:
         """Report `PeerDead` if the peer refuses new connections."""
-        if await has_died(lambda: ({link.address, *link.peer.dials}, link.peer.clients), lambda: link.is_connected):
+        if await has_died(
+            lambda: ({link.address, *link.peer.dials}, link.peer.clients), lambda: link.is_connected, round_trip_s
+        ):
             log.info("%s is dead: its stream broke and it refuses connections", link.name)
             self._report(PeerDead(link.node, "it refuses connections"))
             self._on_dead(link)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 _LAST_DATA_MS_AT: Final = 52
 _RTT_US_AT: Final = 68
+_ACKED_BYTES_AT: Final = 120
 _MIN_RTT_US_AT: Final = 148
 _BYTES: Final = 152
 
@@ -26,11 +27,13 @@ class TcpInfo:
         round_trip_s: minimum round-trip time of the last minutes.
         heard_s: time since data was last received.
         usual_round_trip_s: smoothed round-trip time of recent segments, including delayed acknowledgements.
+        acked_bytes: number of sent bytes that the other host has acknowledged.
     """
 
     round_trip_s: float = 0.0
     heard_s: float = 0.0
     usual_round_trip_s: float = 0.0
+    acked_bytes: int = 0
 
 
 def tcp_info(connection: Any) -> TcpInfo:
@@ -44,5 +47,7 @@ def tcp_info(connection: Any) -> TcpInfo:
             (heard_ms,) = struct.unpack_from("=I", found, _LAST_DATA_MS_AT)
             (round_trip_us,) = struct.unpack_from("=I", found, _MIN_RTT_US_AT)
             (usual_us,) = struct.unpack_from("=I", found, _RTT_US_AT)
-            return TcpInfo(round_trip_us / 1e6, heard_ms / 1e3, usual_us / 1e6)
+            (acked_bytes,) = struct.unpack_from("=Q", found, _ACKED_BYTES_AT)
+            # Before its first sample, the kernel reports the largest number as the minimum.
+            return TcpInfo(min(round_trip_us, usual_us) / 1e6, heard_ms / 1e3, usual_us / 1e6, acked_bytes)
     return TcpInfo()

@@ -26,7 +26,7 @@ from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
-from raftkv.transport.dialing import PEER
+from raftkv.transport.dialing import DIAL_WAIT_S, PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
 from raftkv.transport.events import PeerLoad, Removed, SnapshotReceived, TransportEvent, TransportFailed
 from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
@@ -38,6 +38,8 @@ from raftkv.transport.tcp_info import TcpInfo, tcp_info
 
 log = logging.getLogger("raftkv.transport")
 
+DIAL_WAIT_MAX_S = 10.0
+"""In a longer attempt to connect, TCP would pause so long that a peer that has returned would be found late."""
 CANCEL_AGAIN_S = 0.1
 DISCONNECT_AFTER_S = 0.5
 DISCONNECT_WAIT_S = 0.5
@@ -57,6 +59,7 @@ class PeerTransport:
         cluster_version: returns the current cluster version. Peers that do not support it are refused.
         verify_snapshot: checks a received file on another thread, and raises CorruptionError if it is damaged.
         tls: settings for https:// URLs.
+        election_timeout_s: the configured election timeout. A long one extends the timeout for connecting.
     """
 
     def __init__(
@@ -76,6 +79,7 @@ class PeerTransport:
         verify_snapshot: Callable[[Path], object],
         tls: Tls | None = None,
         cluster_version: Callable[[], int] = lambda: 1,
+        election_timeout_s: float = 0.0,
     ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -83,6 +87,7 @@ class PeerTransport:
         self._dial_overrides = dial_overrides
         self._report = report
         self._tls = tls
+        self._dial_wait_s = min(max(DIAL_WAIT_S, 1 + election_timeout_s), DIAL_WAIT_MAX_S)
         self.client_context = None if tls is None else tls.client_context
         self._handshake = Handshake(
             node_id=node_id,
@@ -120,6 +125,7 @@ class PeerTransport:
             on_dead=self._call_when_back,
             start=self._start,
             tls=self.client_context,
+            dial_wait_s=self._dial_wait_s,
         )
         self._served = self._rpcs(rpcs)
         self._listener: Listener | None = None
@@ -242,6 +248,7 @@ class PeerTransport:
 
         Raises:
             PeerError: the peer is unknown, refused the snapshot or stopped reading, or the stream broke.
+            ResourceExhausted: the peer could not store the snapshot.
             OSError: the file could not be read.
         """
         link = self._links.get(message.receiver)
@@ -250,7 +257,12 @@ class PeerTransport:
         address = link.address
         try:
             return await send_snapshot(
-                address, self._handshake.hello(link.node), message, path, tls=self.client_context
+                address,
+                self._handshake.hello(link.node),
+                message,
+                path,
+                tls=self.client_context,
+                dial_wait_s=self._dial_wait_s,
             )
         except PeerError as error:
             link.try_other_address(is_verified=True)

@@ -26,7 +26,7 @@ from raftkv.errors import (
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.inbox import Inbox
 from raftkv.node.membership.members import Members
-from raftkv.node.snapshots import SnapshotSender, empty_directory
+from raftkv.node.snapshots import NO_ROOM_PAUSE_S, SnapshotSender, empty_directory
 from raftkv.pb import store_pb2
 from raftkv.raft import (
     AppendResponse,
@@ -44,7 +44,7 @@ from raftkv.raft import (
 )
 from raftkv.state.machine import MemberTable
 from tests.node.support import TICKING, TIMEOUT_S, cluster, new_raft, settled
-from tests.support import eventually
+from tests.support import eventually, moved_clock
 
 VOTERS = frozenset({1, 2, 3})
 META = SnapshotMeta(5, 1, Membership(voters=VOTERS))
@@ -257,6 +257,34 @@ async def test_raft_is_notified_of_a_failed_snapshot(bench: Bench, error: Except
     assert bench.state_of(2) is not ProgressState.SNAPSHOT
     assert woken
     assert bench.files() == []
+
+
+async def refused_for_lack_of_room(bench: Bench) -> None:
+    fallen_behind(leading(bench.raft), 2)
+    assert carried_out(bench.raft) == [2]
+    bench.duty.send_to(2)
+    (await bench.courier.stream(0)).set_exception(ResourceExhausted("no space left on device"))
+    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+
+
+async def test_a_follower_without_room_gets_the_next_snapshot_after_a_pause(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftkv.node.snapshots.NO_ROOM_PAUSE_S", 100 * NO_ROOM_PAUSE_S)
+    await refused_for_lack_of_room(bench)
+    assert bench.state_of(2) is ProgressState.SNAPSHOT
+
+    moved_clock(monkeypatch)(100 * NO_ROOM_PAUSE_S)
+
+    await eventually(lambda: bench.state_of(2) is ProgressState.PROBE)
+
+
+async def test_a_follower_without_room_gets_a_snapshot_as_soon_as_it_restarts(bench: Bench) -> None:
+    await refused_for_lack_of_room(bench)
+
+    bench.duty.peer_lost(2)
+
+    assert bench.state_of(2) is ProgressState.PROBE
 
 
 async def test_a_request_at_the_end_of_a_transfer_is_served(bench: Bench) -> None:

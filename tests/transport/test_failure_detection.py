@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, contextmanager
 import pytest
 
 from raftkv.transport.failure_detection import EVIDENCE_WAITS_S, has_died, is_refused
-from tests.support import free_port
+from tests.support import WAIT_S, free_port
 
 
 @contextmanager
@@ -113,14 +113,13 @@ async def test_a_peer_that_reconnects_is_not_dead() -> None:
     assert not await has_died(lambda: ([nobody()], []), is_back=lambda: next(answers))
 
 
-def test_a_dead_process_is_detected_by_a_name_with_several_addresses() -> None:
+def test_a_dead_process_is_detected_by_a_name_with_several_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
     port = free_port()
 
-    async def lookup(*_: object, **__: object) -> list[tuple[object, ...]]:
+    def lookup(*_: object, **__: object) -> list[tuple[object, ...]]:
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port)) for host in ("127.0.0.1", "127.0.0.2")]
 
-    async def look() -> bool:
-        asyncio.get_running_loop().getaddrinfo = lookup  # type: ignore[method-assign, assignment]
-        return await is_refused([f"n1.example:{port}"], [])
+    monkeypatch.setattr(socket, "getaddrinfo", lookup)
+    monkeypatch.setattr("raftkv.transport.failure_detection.DIAL_WAIT_S", WAIT_S)
 
-    assert asyncio.run(look())
+    assert asyncio.run(is_refused([f"n1.example:{port}"], []))

@@ -16,17 +16,18 @@ from tests.certificate_files import Authority
 
 
 def tls_of(own: Authority, trusted: Authority) -> Tls:
-    certificate, key = own.issue("node", hosts=["127.0.0.1"])
+    certificate, key = own.issue("node", hosts=["127.0.0.1", "localhost"])
     config = TlsConfig(cert_file=certificate, key_file=key, trusted_ca_file=trusted.file, is_for_peers=True)
     return Tls(config, ServerPair(certificate, key))
 
 
-async def test_a_member_with_a_refused_certificate_gets_the_reason(tmp_path: Path) -> None:
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+async def test_a_member_with_a_refused_certificate_gets_the_reason(tmp_path: Path, host: str) -> None:
     """With TLS 1.3 the refusal arrives after the handshake, when the connection seems to be open."""
     peers, others = Authority(tmp_path / "peers"), Authority(tmp_path / "others")
     bound = socket.create_server(("127.0.0.1", 0))
     server = TlsServer(bound, tls_of(peers, peers).context, asyncio.Protocol, "member")
-    address = f"https://127.0.0.1:{bound.getsockname()[1]}"
+    address = f"https://{host}:{bound.getsockname()[1]}"
 
     with pytest.raises(NotConnected, match="it requires a client certificate from a CA that it trusts"):
         await (await dial(address, tls=tls_of(others, peers).client_context)).receive()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import shutil
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ import grpc
 import pytest
 
 from raftkv.config import REQUEST_BYTES_MAX
-from raftkv.errors import ListenError, PeerDataError, PeerError
+from raftkv.errors import ListenError, PeerDataError, PeerError, ResourceExhausted
 from raftkv.net.grpc_messages import TRAILERS_OK, prefix
 from raftkv.net.http2.frames import DATA, END_HEADERS, HEADERS, PREFACE, frame, settings
 from raftkv.net.http2.hpack import encode
@@ -30,7 +31,9 @@ from raftkv.transport.events import (
     PeerDead,
     PeerLoad,
     PeerLost,
+    PeerProgress,
     Received,
+    RoundTripMeasured,
     SnapshotReceived,
     TooOld,
     TransportEvent,
@@ -53,6 +56,8 @@ class Peer:
     snapshots: list[tuple[InstallSnapshot, Path]] = field(default_factory=list)
     loads: list[PeerLoad] = field(default_factory=list)
     lost: list[int] = field(default_factory=list)
+    progress: list[int] = field(default_factory=list)
+    round_trips_s: list[float] = field(default_factory=list)
     dead: list[int] = field(default_factory=list)
     disowned: list[str] = field(default_factory=list)
     failed: list[BaseException] = field(default_factory=list)
@@ -85,6 +90,10 @@ class Peer:
                 self.loads.append(event)
             case PeerLost(node):
                 self.lost.append(node)
+            case PeerProgress(node):
+                self.progress.append(node)
+            case RoundTripMeasured(_, round_trip_s):
+                self.round_trips_s.append(round_trip_s)
             case PeerDead(node):
                 self.dead.append(node)
             case DataRefused(why) | TooOld(why):
@@ -511,6 +520,20 @@ async def test_a_snapshot_is_received_as_a_file(tmp_path: Path) -> None:
         ((message, path),) = two.snapshots
         assert message == install(42)
         assert path.read_bytes() == source.read_bytes()
+
+
+async def test_a_snapshot_that_does_not_fit_on_the_disk_is_refused_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = tmp_path / "source"
+    source.write_bytes(hashlib.shake_128().digest(2 << 20))
+    usage = shutil.disk_usage(tmp_path)._replace(free=100)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    async with peers(tmp_path) as (one, _):
+        with pytest.raises(ResourceExhausted, match="100 are free on the disk"):
+            await one.transport.send_snapshot(install(42), source)
+
+        assert list(tmp_path.iterdir()) == [source]
 
 
 def chunks(*middle: peer_pb2.SnapshotChunk, receiver: int = 2) -> Sequence[peer_pb2.SnapshotChunk]:

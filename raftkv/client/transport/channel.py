@@ -8,7 +8,6 @@ The module `outcomes` decides whether a write may have been applied when its cal
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -17,6 +16,7 @@ from typing import Any, Final, cast
 from raftkv.errors import Code, RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.connect_reason import HUNG_UP, reason_of
+from raftkv.net.connecting import first_to_accept, resolved
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_messages import Messages, framed
 from raftkv.net.grpc_status import (
@@ -30,6 +30,7 @@ from raftkv.net.grpc_status import (
 )
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
 from raftkv.net.http2.hpack import Fields
+from raftkv.net.lookup import is_ip_address
 
 LIMITS: Final = Limits()
 MESSAGE_BYTES_MAX: Final = 2**32
@@ -39,13 +40,8 @@ ASK_AFTER_S: Final = 6.0
 closes a connection with too many.
 """
 SIGN_S: Final = 2.0
-NEXT_ADDRESS_S: Final = 0.25
-"""Time after which the next address of a host name is tried in parallel."""
 CLOSE_S: Final = 0.1
 HEADERS_KEPT_MAX: Final = 100
-
-_ONE_PLACE: Final = re.compile(r"[0-9.]+|.*:.*|localhost")
-"""Matches an IP address or `localhost`, for which the client does not try several addresses."""
 
 
 class Call(Stream):
@@ -210,11 +206,11 @@ class Channel(asyncio.Protocol):
                 security = {"ssl": (tls or ClientTls()).context(), "server_hostname": target.host}
             if target.path:
                 await loop.create_unix_connection(lambda: channel, target.path, **security)
+            elif is_ip_address(target.host):
+                await loop.create_connection(lambda: channel, target.host, target.port, **security)
             else:
-                # Only asyncio's own event loops can try several addresses in parallel.
-                may_race = isinstance(loop, asyncio.BaseEventLoop) and not _ONE_PLACE.fullmatch(target.host)
-                race: dict[str, Any] = {"happy_eyeballs_delay": NEXT_ADDRESS_S} if may_race else {}
-                await loop.create_connection(lambda: channel, target.host, target.port, **security, **race)
+                connected = await first_to_accept(await resolved(target.host, target.port))
+                await loop.create_connection(lambda: channel, sock=connected, **security)
             await channel._greeted
         except (OSError, ValueError, NotConnected) as error:
             await _let_close()

@@ -80,6 +80,7 @@ class Connection:
 
     Attributes:
         write_last: function that sends a complete response if no other request is open; by default `write`.
+        on_incomplete: function that is called whenever received data ends within a frame; by default None.
         streams: open streams by identifier.
         peer_stream_window: initial flow-control window of a stream in bytes, as set by the peer. If the peer changes
             this value, the windows of open streams change, too.
@@ -119,6 +120,7 @@ class Connection:
         "_waiting",
         "has_settings",
         "is_going_away",
+        "on_incomplete",
         "peer_stream_window",
         "peer_streams_max",
         "signs_of_life",
@@ -133,6 +135,7 @@ class Connection:
         self, write: Callable[[bytes], None], accept: Accept | None, limits: Limits, *, on_done: Callable[[], None]
     ) -> None:
         self.write = self.write_last = write
+        self.on_incomplete: Callable[[], None] | None = None
         self.streams: dict[int, Stream] = {}
         self.stream_window = limits.stream_window_bytes
         self.peer_stream_window = frames.WINDOW_DEFAULT
@@ -209,6 +212,8 @@ class Connection:
             self._held.append(data)
             self._held_bytes += len(data)
             if self._held_bytes < self._needed_bytes:
+                if self.on_incomplete is not None:
+                    self.on_incomplete()
                 return
             data = b"".join(self._held)
             self._held.clear()
@@ -230,6 +235,8 @@ class Connection:
         if position < len(data):
             self._held.append(data[position:] if position else data)
             self._held_bytes = len(data) - position
+            if self.on_incomplete is not None:
+                self.on_incomplete()
 
     def _read_frames(self, data: bytes) -> int:
         """Process all complete frames. Returns the position of the first incomplete frame in the data."""

@@ -14,7 +14,7 @@ from raftkv.raft import Raft, RoleName
 from raftkv.raft.types import NodeId
 
 TURN_S = 0.015
-"""Interval between the campaigns of the followers. On a quiet host, an election takes about half of it."""
+"""Interval between the campaigns of the followers, plus a round trip. On a quiet host, an election takes half of it."""
 TRIES_MAX = 10
 """After this many campaigns without success, the node no longer campaigns early, but waits for the election timeout."""
 
@@ -27,6 +27,8 @@ class FastFailover:
         self._inbox = inbox
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
+        self.round_trip_s = 0.0
+        """The longest round trip to another voter."""
 
     def leader_died(self, node: NodeId) -> None:
         """If `node` was the leader, schedule an election on this node."""
@@ -40,7 +42,13 @@ class FastFailover:
         turn = successors.index(self._raft.node_id)
         if self._raft.severity:
             turn += len(successors)  # An unhealthy node lets all other nodes try first.
-        self._timer = self._loop.call_later(turn * TURN_S, self._campaign, self._raft.term, len(successors), TRIES_MAX)
+        self._timer = self._loop.call_later(
+            turn * self._turn_s, self._campaign, self._raft.term, len(successors), TRIES_MAX
+        )
+
+    @property
+    def _turn_s(self) -> float:
+        return TURN_S + self.round_trip_s
 
     def cancel(self) -> None:
         if self._timer is not None:
@@ -55,4 +63,4 @@ class FastFailover:
         self._raft.campaign()
         self._inbox.wake()
         if tries > 1:
-            self._timer = self._loop.call_later(successors * TURN_S, self._campaign, term, successors, tries - 1)
+            self._timer = self._loop.call_later(successors * self._turn_s, self._campaign, term, successors, tries - 1)

@@ -72,7 +72,7 @@ class Requests:
         self.admission = self._proposals.admission
         self._reads = Reads(first_context=incarnation << CONTEXT_BITS)
         self._applied_index = 0
-        self._retry_timer = RetryTimer(repropose_ticks)
+        self.retry_timer = RetryTimer(repropose_ticks)
         self._deadlines = Deadlines(self._loop)
         self._is_leader_awaited = False
         """Whether the Raft core has refused a request, which is then tried again at the next tick."""
@@ -186,7 +186,7 @@ class Requests:
         """Advance the time. Retry requests that were refused, or that have had no answer for too long."""
         self._is_leader_awaited = False
         self._proposals.tick()
-        if self._retry_timer.tick(ticks) and (self._has_unproposed or self._raft.role is not RoleName.LEADER):
+        if self.retry_timer.tick(ticks) and (self._has_unproposed or self._raft.role is not RoleName.LEADER):
             # Only the requests of followers can get lost, because they are sent to the leader over the network.
             self.retry_unresolved()
 
@@ -212,7 +212,7 @@ class Requests:
                 return
             self._pacer.proposed(len(batch.proposal.data))
             if self._proposals.in_flight_count == 1:
-                self._retry_timer.reset()
+                self.retry_timer.reset()
         context = self._reads.next_round()
         if context is not None:
             self._raft.read_index(context)
@@ -228,19 +228,19 @@ class Requests:
                 self._raft.propose([batch.proposal])
         except ProposalDropped:
             self._is_leader_awaited = self._has_unproposed = True
-            self._retry_timer.refused()
+            self.retry_timer.refused()
 
     # From the core ----------------------------------------------------------------------------------------------------
 
     def leader_known(self) -> None:
         """There is a new leader, so immediately send all requests again that have no result yet."""
-        self._retry_timer.reset()
+        self.retry_timer.reset()
         self.retry_unresolved()
 
     def rejected(self) -> None:
         """Retry later, because the leader refused forwarded requests."""
         self._is_leader_awaited = True
-        self._retry_timer.refused()
+        self.retry_timer.refused()
 
     def confirmed(self, states: Iterable[ReadState], *, applied_index: int) -> None:
         """Process answers to `Raft.read_index`, and execute the reads whose index is applied."""
@@ -255,7 +255,7 @@ class Requests:
         """Send clients the results of applied batches."""
         for batch in batches:
             if self._proposals.resolve(batch.sequence, batch.answers):
-                self._retry_timer.reset()
+                self.retry_timer.reset()
 
     def installed(self) -> None:
         """Stop waiting for commands that an installed snapshot already contains. Their responses are lost."""

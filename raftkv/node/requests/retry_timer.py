@@ -9,6 +9,8 @@ REFUSED_TICKS = 2
 """Delay after the leader has refused a request. It doubles with each further refusal."""
 DOUBLINGS_MAX = 3
 """After each repetition without an answer, the delay before the next one doubles, up to this number of times."""
+ROUND_TRIPS_A_REQUEST = 4
+"""Round trips that are added to the delay. A forwarded write needs two, and a larger one more."""
 
 
 class RetryTimer:
@@ -16,6 +18,7 @@ class RetryTimer:
 
     def __init__(self, usual_ticks: int) -> None:
         self._usual_ticks = usual_ticks
+        self.round_trip_ticks = 0
         self.reset()
 
     def reset(self) -> None:
@@ -23,6 +26,11 @@ class RetryTimer:
         self._elapsed_ticks = 0
         self._wait_ticks = self._usual_ticks
         self._refused_ticks = REFUSED_TICKS
+
+    def postpone(self) -> None:
+        """Begin the delay anew, because the request or its entry might be in a large message that is still arriving."""
+        if self._wait_ticks >= self._usual_ticks:
+            self._elapsed_ticks = 0
 
     def refused(self) -> None:
         """After the leader has refused a request, repeat the request soon, with a longer delay after each refusal."""
@@ -33,7 +41,7 @@ class RetryTimer:
     def tick(self, ticks: int = 1) -> bool:
         """Advance the time. Returns True if the request must be repeated now."""
         self._elapsed_ticks += ticks
-        if self._elapsed_ticks < self._wait_ticks:
+        if self._elapsed_ticks < self._wait_ticks + ROUND_TRIPS_A_REQUEST * self.round_trip_ticks:
             return False
         self._elapsed_ticks = 0
         self._wait_ticks = min(2 * max(self._wait_ticks, self._usual_ticks // 2), self._usual_ticks << DOUBLINGS_MAX)

@@ -38,6 +38,8 @@ from raftkv.state.watch import WatchLimits
 GRPC_OVERHEAD_BYTES = 512 * 1024
 HOLD_BASE_S = 5.0
 """A request without a deadline may take this time plus two election timeouts, as in etcd."""
+HOLD_ELECTION_MIN_S = 1.0
+"""A shorter election timeout counts as etcd's default, because a large request on a slow link needs the time."""
 
 
 class AllServices:
@@ -63,7 +65,7 @@ class AllServices:
         maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=config.quota_backend_bytes)
         turns = LongReadLimit(lambda: self._batches.untaken_bytes + untaken_bytes())
         self._store = StoreService(node, limits, turns, gate.audit)
-        hold_s = HOLD_BASE_S + 2 * config.election_timeout_ms / 1000
+        hold_s = HOLD_BASE_S + 2 * max(config.election_timeout_ms / 1000, HOLD_ELECTION_MIN_S)
         self._batches = BatchStreams(self._store.batch)
         self.leases = LeaseService(
             node,

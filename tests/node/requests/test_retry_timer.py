@@ -44,3 +44,19 @@ def test_the_usual_delay_follows_after_a_refusal() -> None:
     timer.refused()
 
     assert waits(timer, 2) == [2, 100]
+
+
+def test_a_request_is_not_repeated_while_a_large_message_makes_progress() -> None:
+    timer = RetryTimer(10)
+    timer.tick(9)
+
+    timer.postpone()
+
+    assert waits(timer, 1) == [10]
+
+
+def test_the_delay_grows_with_the_round_trip() -> None:
+    timer = RetryTimer(10)
+    timer.round_trip_ticks = 5
+
+    assert waits(timer, 1) == [30]

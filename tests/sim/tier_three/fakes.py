@@ -14,6 +14,7 @@ from typing import Any
 from unittest.mock import patch
 
 from raftkv.cli.serve import join, node_process
+from raftkv.client.transport import channel
 from raftkv.errors import Unavailable
 from raftkv.net.listeners import listener
 from raftkv.node import ApplyQueue
@@ -25,6 +26,8 @@ from raftkv.server.services import report
 from raftkv.server.startup import earlier_cluster, force_new_cluster, rebuilding
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
+from raftkv.transport import dialing, failure_detection, transport
+from raftkv.transport.pace import Pace
 from tests.sim.swarm import MS
 from tests.sim.tier_three.network import Network
 from tests.sim.tier_two.loop import PROCESS
@@ -132,6 +135,12 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         wal: {"WalOptions": lambda: LOG},
         secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
         listener: {"bound_sockets": network.bound_sockets},
+        # The simulated network connects to a host by its name, and its round trip never changes.
+        dialing: {"is_ip_address": lambda _: True},
+        failure_detection: {"is_ip_address": lambda _: True},
+        channel: {"is_ip_address": lambda _: True},
+        Pace: {"_ping": _nothing},
+        transport: {"DIAL_WAIT_MAX_S": 1.0},
         join: {"bound_sockets": network.bound_sockets},
         node_process: {
             "answers_of": lambda _: Answers(clients=listener.NOTHING_BUT_GRPC, monitors=listener.NOTHING_BUT_GRPC)

@@ -1,0 +1,62 @@
+"""Connects to a host name on the event loop, although some of its addresses might not answer.
+
+The addresses are tried in parallel, each a moment after the previous one. asyncio can do this, but uvloop cannot.
+
+Source: RFC 8305 (Happy Eyeballs).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from typing import Any, Final
+
+from raftkv.net.lookup import Addresses, look_up
+
+NEXT_ADDRESS_S: Final = 0.25
+"""Time after which the next address is tried in parallel."""
+
+
+async def resolved(host: str, port: int) -> Addresses:
+    """Return the addresses of a host. Raises OSError, or ValueError for an invalid name."""
+    return await asyncio.wrap_future(look_up(host, port))
+
+
+async def first_to_accept(addresses: Addresses) -> socket.socket:
+    """Return a socket that is connected to one of the addresses. The caller sets the time limit.
+
+    Raises:
+        OSError: all attempts have failed; the error is that of the first address.
+    """
+    untried = list(addresses)
+    attempts: list[asyncio.Task[socket.socket]] = []
+    winner = None
+    try:
+        while winner is None:
+            if untried:
+                attempts.append(asyncio.create_task(_connect(*untried.pop(0))))
+            running = [attempt for attempt in attempts if not attempt.done()]
+            if not running:
+                return attempts[0].result()
+            wait_s = NEXT_ADDRESS_S if untried else None
+            await asyncio.wait(running, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+            winner = next((one.result() for one in attempts if one.done() and one.exception() is None), None)
+        return winner
+    finally:
+        for attempt in attempts:
+            if not attempt.done():
+                attempt.cancel()
+            elif not attempt.cancelled() and attempt.exception() is None and attempt.result() is not winner:
+                attempt.result().close()
+
+
+async def _connect(family: int, address: Any) -> socket.socket:
+    connection = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await asyncio.get_running_loop().sock_connect(connection, address)
+    except BaseException:
+        connection.close()
+        raise
+    return connection

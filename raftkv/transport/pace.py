@@ -1,0 +1,143 @@
+"""Measures how fast the link to a peer is, so that the node's time limits can follow it.
+
+Each side sends a ping once a second, which the other side's event loop answers. Unlike TCP's statistics, this includes
+tunnels and proxies.
+
+A message that takes long to arrive delays the heartbeats behind it, and the responses to them. The receiver therefore
+reports its progress to both nodes, which count it as a sign of life. Such a transfer also fills the queues of the
+network, so that packets are delayed or lost at once, before any ping shows it. The link then counts as *slow*.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import socket
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from raftkv.pb import peer_pb2
+from raftkv.raft.types import NodeId
+from raftkv.transport.events import PeerProgress, RoundTripMeasured, TransportEvent
+from raftkv.transport.peer_stream import PeerStream
+from raftkv.transport.tcp_info import tcp_info
+
+PING_EVERY_S: Final = 1.0
+SAMPLES_KEPT: Final = 3
+"""The round trip is the shortest of this many samples, because a node that stalls for a moment answers a ping late."""
+ROUND_TRIP_MAX_S: Final = 2.0
+PROGRESS_EVERY_S: Final = 0.03
+SLOW_AFTER_REPORTS: Final = 4
+"""The link is slow if a single message causes this many reports of progress. A stalled node causes only one."""
+SLOW_FOR_S: Final = 10.0
+SLOW_ROUND_TRIP_S: Final = 0.25
+"""Minimum round trip of a slow link, which is about the time in which TCP repeats a lost packet."""
+SLOW_UNSENT_BYTES: Final = 16 << 10
+"""On a slow link, the kernel accepts only this much unsent data, because a heartbeat cannot overtake it."""
+
+
+class Pace:
+    """The measurements of one stream. They end with the stream.
+
+    Args:
+        is_mutual: whether the peer answers pings and reads reports of progress. Otherwise, TCP's round trip is used.
+    """
+
+    def __init__(
+        self, node: NodeId, stream: PeerStream, report: Callable[[TransportEvent], None], *, is_mutual: bool
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._node = node
+        self._stream = stream
+        self._report = report
+        self._is_mutual = is_mutual
+        self._samples_s: deque[float] = deque(maxlen=SAMPLES_KEPT)
+        self._pinged_at: float | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._reported_at: float | None = None
+        """When the incomplete message began to arrive, or its progress was last reported. None without such a message."""
+        self._report_count = 0
+        self._slow_until = -math.inf
+        self._path_s = tcp_info(stream.socket).round_trip_s
+        self.round_trip_s = 0.0
+
+    @property
+    def is_slow(self) -> bool:
+        return self._loop.time() < self._slow_until
+
+    def start(self) -> None:
+        self._publish()
+        if self._is_mutual:
+            self._ping()
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def arriving(self) -> None:
+        """Record that bytes have arrived which do not complete a message."""
+        now = self._loop.time()
+        if self._reported_at is None:
+            self._reported_at, self._report_count = now, 0
+        elif now - self._reported_at >= PROGRESS_EVERY_S:
+            self._reported_at = now
+            self._report_count += 1
+            if self._is_mutual:
+                self._send(peer_pb2.Frame(progress=self._report_count))
+            self._progressed(self._report_count)
+
+    def arrived(self) -> None:
+        """Record that no message is incomplete any more."""
+        self._reported_at = None
+
+    def receive(self, frame: peer_pb2.Frame) -> None:
+        """Process the fields of a frame that the peer's `Pace` has sent."""
+        if frame.ping:
+            self._send(peer_pb2.Frame(pong=True))
+        if frame.pong and self._pinged_at is not None:
+            self._measured(self._loop.time() - self._pinged_at)
+        if frame.progress:
+            self._progressed(frame.progress)
+
+    def _ping(self) -> None:
+        self._pinged_at = self._loop.time()
+        self._send(peer_pb2.Frame(ping=True))
+
+    def _measured(self, sample_s: float) -> None:
+        self._pinged_at = None
+        self._samples_s.append(sample_s)
+        self._path_s = min(self._samples_s)
+        self._publish()
+        pause_s = PING_EVERY_S if len(self._samples_s) == SAMPLES_KEPT else 0.0
+        self._timer = self._loop.call_later(pause_s, self._ping)
+
+    def _progressed(self, report_count: int) -> None:
+        if report_count >= SLOW_AFTER_REPORTS and self._is_mutual:
+            if not self.is_slow:
+                self._limit_unsent(SLOW_UNSENT_BYTES)
+            self._slow_until = self._loop.time() + SLOW_FOR_S
+            self._publish()
+        self._report(PeerProgress(self._node))
+
+    def _publish(self) -> None:
+        """Report the round trip if it has changed."""
+        least_s = SLOW_ROUND_TRIP_S if self.is_slow else 0.0
+        round_trip_s = round(min(max(self._path_s, least_s), ROUND_TRIP_MAX_S), 2)
+        if round_trip_s != self.round_trip_s:
+            self.round_trip_s = round_trip_s
+            self._report(RoundTripMeasured(self._node, round_trip_s))
+        if not self.is_slow and self._slow_until > -math.inf:
+            self._slow_until = -math.inf
+            self._limit_unsent(0)
+
+    def _limit_unsent(self, size_bytes: int) -> None:
+        """Set the kernel's limit for unsent data; 0 restores its default."""
+        if self._stream.socket is not None and hasattr(socket, "TCP_NOTSENT_LOWAT"):
+            with suppress(OSError, ValueError):  # The connection has just ended.
+                self._stream.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size_bytes)
+
+    def _send(self, frame: peer_pb2.Frame) -> None:
+        if not self._stream.ended.done():
+            self._stream.send(frame.SerializeToString())
