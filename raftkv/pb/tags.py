@@ -58,6 +58,7 @@ EVENT_KV: Final = tag_of(mvcc_pb2.Event, "kv")
 EVENT_PREVIOUS: Final = tag_of(mvcc_pb2.Event, "prev_kv")
 
 BATCH_COMMANDS: Final = tag_of(store_pb2.BatchRequest, "commands")
+COMMAND_TXN: Final = tag_of(store_pb2.Command, "txn")
 COMMAND_PUT: Final = tag_of(store_pb2.Command, "put")
 COMMAND_SESSION: Final = tag_of(store_pb2.Command, "session")
 COMMAND_SEQUENCE: Final = tag_of(store_pb2.Command, "sequence")

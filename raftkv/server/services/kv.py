@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import Any, Final
 
@@ -22,12 +23,14 @@ from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import answered, header_bytes, read_all, read_bytes, submit_all
 from raftkv.state.mvcc import validate
-from raftkv.state.mvcc.commands import is_readonly, is_serializable
+from raftkv.state.mvcc.commands import is_compare_and_put, is_readonly, is_serializable
 
 DELETES_AT_ONCE: Final = 16
 """Maximum number of range deletions in flight. Once a deletion is in the log, it delays all later writes, and must be
 applied even if its client has disconnected.
 """
+COMPARE_AND_PUT_BYTES_MAX: Final = 32 * 1024
+"""Like `GROUPED_TXN_BYTES_MAX`, for a transaction that is about as much work as a put."""
 GROUPED_TXN_BYTES_MAX: Final = 4096
 """A transaction above this size is submitted to the log separately, so that other transactions do not wait for it."""
 GROUPED_WEIGHT_MAX: Final = 16
@@ -73,8 +76,8 @@ class KvService:
             paths.TXN: GroupHandler(
                 prepare=self._txn_command,
                 carry_out=self._carry_out_txns,
-                request_bytes_max=GROUPED_TXN_BYTES_MAX,
                 writes=True,
+                request_bytes_max=COMPARE_AND_PUT_BYTES_MAX,
             ),
         }
 
@@ -143,6 +146,14 @@ class KvService:
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
         """Return a command for a txn that writes, or the txn itself if it only reads; None if it might take long."""
+        if is_compare_and_put(request) and _only_gets(request.failure, 1):
+            # This txn is valid. Its general checks would take ten times as long as recognizing it.
+            txn = request.SerializeToString()
+            commands = tags.nested_head(tags.BATCH_COMMANDS, tags.COMMAND_TXN, len(txn)) + txn
+            if self._limits.admits(len(commands), self._node):
+                return commands
+        if request.ByteSize() > GROUPED_TXN_BYTES_MAX:
+            return None
         if _is_short_read(request, min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
             self._limits.check_size(request.ByteSize())
             return request
@@ -237,9 +248,17 @@ def _is_short_read(request: rpc_pb2.TxnRequest, operations_max: int) -> bool:
     success, failure, compares = request.success, request.failure, request.compare
     if len(success) + len(failure) + len(compares) > operations_max:
         return False
-    for branch in (success, failure):
-        for operation in branch:
-            get = operation.request_range  # If the operation is no range request, this message is empty.
-            if not get.key or get.range_end or get.serializable or get.sort_order or get.sort_target:
-                return False
+    if not (_only_gets(success, operations_max) and _only_gets(failure, operations_max)):
+        return False
     return all(compare.key and not compare.range_end for compare in compares)
+
+
+def _only_gets(branch: Sequence[rpc_pb2.RequestOp], count_max: int) -> bool:
+    """Return whether a branch of a txn has nothing but up to `count_max` linearizable gets of single keys."""
+    if len(branch) > count_max:
+        return False
+    for operation in branch:
+        get = operation.request_range  # If the operation is no range request, this message is empty.
+        if not get.key or get.range_end or get.serializable or get.sort_order or get.sort_target:
+            return False
+    return True

@@ -71,6 +71,8 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     that the batch has already given for its session.
     """
     commands = batch.commands
+    if not commands or not commands[0].HasField("put"):
+        return None
     has_many_small = len(commands) >= MANY_COMMANDS and len(data) <= len(commands) * COLUMNS_COMMAND_BYTES_MAX
     # If `data` is longer than necessary, a command might contain a field twice, which would shift the columns.
     if has_many_small and batch.ByteSize() == len(data):
@@ -79,7 +81,7 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
             return None
         if (puts := _from_columns(columns, len(commands))) is not None:
             return puts
-    return _from_commands(commands) if commands else None
+    return _from_commands(commands)
 
 
 def _from_commands(commands: Sequence[store_pb2.Command]) -> PlainPuts | None:

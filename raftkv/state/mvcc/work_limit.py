@@ -172,6 +172,13 @@ class Allowance:
                 yield b""
         return None if is_empty else True
 
+    def count_comparison(self, has_key: bool) -> bool:
+        """Count the comparison of one key as `match_in_steps` does. Returns False instead if the limit is near."""
+        if self._keys < 1 or self._bytes < 0:
+            return False
+        self._keys -= has_key
+        return True
+
     def compared(self, size: int) -> None:
         """Count the bytes of a value that a compare has read."""
         self._bytes -= size
@@ -226,6 +233,9 @@ class FormerAllowance(Allowance):
             if self.is_break_due():
                 yield b""
         return None if is_empty else True
+
+    def count_comparison(self, has_key: bool) -> bool:
+        return super().count_comparison(has_key=True)
 
     def compared(self, size: int) -> None:
         pass

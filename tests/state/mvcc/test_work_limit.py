@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.errors import TOO_MANY_REQUESTS, InvalidArgument, Outcome, ResourceExhausted
+from raftkv.errors import TOO_MANY_REQUESTS, InvalidArgument, Outcome, RequestError, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, work_limit
 from raftkv.state.mvcc.compaction import compact_some
@@ -257,3 +257,35 @@ def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> 
         apply_txn(store, rpc.TxnRequest(compare=[compare], success=[put_op(b"a")]), wanted=True, work=work)
 
     assert raised.value.outcome is Outcome.NOT_APPLIED
+
+
+@pytest.mark.parametrize("allowance", [Allowance, work_limit.FormerAllowance])
+def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowance: type[Allowance]
+) -> None:
+    """Members of earlier releases take the general way, so even the work that is left must be equal."""
+
+    def results(name: str) -> list[object]:
+        (tmp_path / name).mkdir()
+        store, rng = Store(tmp_path / name, map_bytes=1 << 22), random.Random(1)
+        found: list[object] = []
+        for number in range(600):
+            if number % 20 == 0:
+                work = allowance(keys_max=10)
+                apply_delete(store, rpc.DeleteRangeRequest(key=b"k%d" % rng.randrange(5)), wanted=False)
+            compare = rpc.Compare(key=b"k%d" % rng.randrange(6), target=rng.randrange(6), result=rng.randrange(5))
+            compare.version = rng.randrange(3)
+            put = rpc.PutRequest(key=b"k%d" % rng.randrange(5), value=b"v", lease=int(rng.random() < 0.1))
+            request = rpc.TxnRequest(compare=[compare], success=[rpc.RequestOp(request_put=put)], failure=[all_op()])
+            try:
+                found.append(apply_txn(store, request, wanted=True, work=work).SerializeToString())
+            except RequestError as error:
+                found.append(repr(error))
+            found.append((work.left, store.revision, store.operation_counts.txns))
+        store.close()
+        return found
+
+    short = results("short")
+    monkeypatch.setattr(commands, "is_compare_and_put", lambda _: False)
+
+    assert short == results("general")
