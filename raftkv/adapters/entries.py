@@ -13,14 +13,10 @@ import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv.client import Attempt, Client, KeyValue
-from raftkv.client.threads.forwarding import finished
 from raftkv.client.ttl_leases import EARLY
-from raftkv.errors import NotFound
-
-T = TypeVar("T")
 
 NEVER: Final = 99_999_999_999.0
 """The latest time of expiry that can be stored."""
@@ -67,27 +63,12 @@ def update(kv: Client, key: str, change: Callable[[KeyValue | None], Entry | Non
     def attempt_change(attempt: Attempt) -> Entry | None:
         item = attempt.get(key)
         old, new = entry_in(item), change(item)
-        if new is not None:
-            keeps_lease = item is not None and old is not None and old.expires_at == new.expires_at
-            attempt.put(key, bytes(new), lease=item.lease if item and keeps_lease else shared_lease(kv, new.ttl))
+        if new is None:
+            return None
+        if item is not None and old is not None and old.expires_at == new.expires_at:
+            attempt.put(key, bytes(new), lease=item.lease)
+        else:
+            attempt.put(key, bytes(new), ttl=new.ttl)
         return new
 
-    return with_shared_lease(kv, lambda: kv.transact(attempt_change))
-
-
-def shared_lease(kv: Client, ttl: int | None) -> int:
-    """Return the ID of a lease that gives a key this TTL; 0 for no TTL."""
-    if ttl is None:
-        return 0
-    sender = kv.sender
-    return finished(sender.run(lambda _: sender.expiry.take(ttl, timeout=sender.timeout), is_repeatable=True))
-
-
-def with_shared_lease(kv: Client, write: Callable[[], T]) -> T:
-    """Call a function that uses `shared_lease`, and call it once more if the lease was revoked."""
-    try:
-        return write()
-    except NotFound as error:
-        if not kv.sender.expiry.forget(error):
-            raise
-    return write()
+    return kv.transact(attempt_change)
