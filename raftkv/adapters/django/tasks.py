@@ -1,0 +1,284 @@
+"""A backend for `django.tasks`, or before Django 6 for its backport django-tasks.
+
+    PREFIX/queues/NAME/…    a job queue for each of Django's queues. The value of a job is the `Record` of a new task
+    PREFIX/results/ID       the `Record` of a task that a worker has begun, with a TTL
+
+The job decides whether a task is ready, running or failed, because the queue also changes it without this backend: when
+a worker dies, or an operator retries or deletes the job. The ID of a task begins with the name of its queue.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+from datetime import datetime, timedelta
+from traceback import format_exception
+from typing import TYPE_CHECKING, Any, Final
+
+import django
+from django.conf import settings
+from django.utils import timezone
+from django.utils.module_loading import import_string
+
+from raftkv.adapters.clients import Store
+from raftkv.client import Job, JobInfo, JobQueue
+from raftkv.client.scheduling.attempts import log, seconds_of
+from raftkv.client.scheduling.leading import this_process
+from raftkv.client.scheduling.running import ending_forked_children
+from raftkv.client.threads.forwarding import finished
+from raftkv.client.transaction import TxnOperation
+from raftkv.errors import ConfigError, LeaseLost, NotFound
+
+if TYPE_CHECKING or django.VERSION >= (6,):
+    from django.tasks import base, signals, task_backends
+    from django.tasks.backends.base import BaseTaskBackend
+    from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+    from django.utils.json import normalize_json
+else:
+    from django_tasks import base, signals, task_backends
+    from django_tasks.backends.base import BaseTaskBackend
+    from django_tasks.exceptions import InvalidTaskError as InvalidTask
+    from django_tasks.exceptions import TaskResultDoesNotExist
+    from django_tasks.utils import normalize_json
+
+QUEUE_OPTIONS: Final = ("attempts", "pauses", "ttl")
+RESULT_TTL: Final = timedelta(days=7)
+JSON_BYTES_MAX: Final = 512 << 10
+"""Maximum size of the arguments, and of the return value. With the errors, both must fit in one request."""
+ERRORS_MAX: Final = 10
+TRACEBACK_CHARACTERS_MAX: Final = 8000
+_QUEUE_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,38}")
+"""With this length, IDs have fewer than 64 characters, as Django requires."""
+
+
+@dataclass(kw_only=True)
+class Record:
+    """A call of a task, and its progress. It is stored as JSON, with times in ISO 8601.
+
+    Attributes:
+        task: the dotted name of the task.
+        errors: the class and the traceback of the last exceptions.
+    """
+
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+    enqueued_at: str
+    run_after: str | None = None
+    status: str = "READY"
+    started_at: str | None = None
+    last_attempted_at: str | None = None
+    finished_at: str | None = None
+    worker_ids: list[str] = field(default_factory=list)
+    errors: list[tuple[str, str]] = field(default_factory=list)
+    return_value: Any = None
+
+    def __bytes__(self) -> bytes:
+        values = {name: value for name, value in vars(self).items() if value is not None}
+        return json.dumps(values, separators=(",", ":")).encode()
+
+    @staticmethod
+    def parse(data: bytes) -> Record:
+        """Fields that a later release has added are ignored."""
+        values = json.loads(data)
+        return Record(**{one.name: values[one.name] for one in fields(Record) if one.name in values})
+
+    def begin(self) -> None:
+        self.status, self.last_attempted_at, self.finished_at = "RUNNING", _now(), None
+        self.started_at = self.started_at or self.last_attempted_at
+        self.worker_ids.append(this_process())
+
+    def add_error(self, kind: type[BaseException], traceback: str) -> None:
+        error = (f"{kind.__module__}.{kind.__qualname__}", traceback[-TRACEBACK_CHARACTERS_MAX:])
+        self.errors = [*self.errors, error][-ERRORS_MAX:]
+
+    def follow(self, job: JobInfo) -> None:
+        """Take the status from the task's job."""
+        if job.state != "failed":
+            self.status, self.finished_at = "RUNNING" if job.state == "running" and self.started_at else "READY", None
+        elif self.status != "FAILED":  # The worker has died, or could not call the task.
+            at = job.failed_at if settings.USE_TZ or job.failed_at is None else timezone.make_naive(job.failed_at)
+            self.status, self.finished_at = "FAILED", _text(at)
+            self.add_error(RuntimeError, job.traceback or job.error or "")
+
+
+class RaftkvBackend(BaseTaskBackend):
+    """Stores tasks in job queues, from which `manage.py raftkv_worker` runs them."""
+
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+
+    def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
+        super().__init__(alias, params)
+        self._store = Store(self.options, prefix="django/tasks/", others=("retry", "result_ttl", *QUEUE_OPTIONS))
+        self._result_ttl_s = max(1, math.ceil(seconds_of("result_ttl", self.options.get("result_ttl", RESULT_TTL))))
+
+    def queue(self, name: str) -> JobQueue:
+        """Return the job queue behind one of Django's queues.
+
+        Raises:
+            ConfigError: the name or an option is invalid.
+        """
+        if not _QUEUE_NAME.fullmatch(name):
+            raise ConfigError(f"the name of a queue is {name!r}; allowed: up to 38 letters, digits, '.', '_' and '-'")
+        options = {option: self.options[option] for option in QUEUE_OPTIONS if option in self.options}
+        return self._store.kv.queue(f"{self._store.prefix}queues/{name}", **options)
+
+    def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        self.validate_task(task)
+        args, kwargs = _checked_json([args, kwargs], "the arguments")
+        record = Record(
+            task=task.module_path,
+            args=list(args),
+            kwargs=dict(kwargs),
+            enqueued_at=_now(),
+            run_after=_text(task.run_after),
+        )
+        task_id = f"{task.queue_name}.{secrets.token_hex(12)}"
+        result = self._result(task_id, record)  # Raises an error if a worker could not import the task.
+        at = task.run_after and task.run_after.astimezone()  # Without USE_TZ, it is a naive time in TIME_ZONE.
+        self.queue(task.queue_name).put(bytes(record), id=task_id, at=at)
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> Any:
+        name = str(result_id).rpartition(".")[0]
+        if not _QUEUE_NAME.fullmatch(name):
+            raise TaskResultDoesNotExist(result_id)
+        # One transaction removes the job and stores the result. In this order, the two reads cannot miss both.
+        job = self.queue(name).find(result_id)
+        stored = self._store.kv.get(self._key(result_id)) or job
+        if stored is None:
+            raise TaskResultDoesNotExist(result_id)
+        record = Record.parse(stored.value)
+        if job is None and record.finished_at is None:  # The job was deleted.
+            raise TaskResultDoesNotExist(result_id)
+        if job is not None and record.status != "SUCCESSFUL":
+            record.follow(job)
+        return self._result(result_id, record)
+
+    def run(self, job: Job) -> None:
+        """Run the task of a job, and store its result.
+
+        If the task cannot be imported or the store fails, the queue logs the error and repeats the job.
+        """
+        with job:
+            record = Record.parse((self._store.kv.get(self._key(job.id)) or job).value)
+            record.begin()
+            result = self._result(job.id, record)
+            self._save(job, record)
+            signals.task_started.send(type(self), task_result=result)
+            try:
+                record.return_value = _checked_json(_call(result), "the return value")
+            except BaseException as error:  # As in Django's own backends, sys.exit fails only the task.
+                self._fail(job, record, error)
+                return
+            record.status, record.finished_at = "SUCCESSFUL", _now()
+            self._write(job.id, record, job.done)
+            signals.task_finished.send(type(self), task_result=self._result(job.id, record))
+
+    def _fail(self, job: Job, record: Record, error: BaseException) -> None:
+        """Call this while the error is being handled, because receivers of the signal read `sys.exc_info`."""
+        is_final = job.is_last_attempt or not self.options.get("retry", False)
+        record.add_error(type(error), "".join(format_exception(error)))
+        record.status, record.finished_at = ("FAILED", _now()) if is_final else ("READY", None)
+        self._save(job, record)
+        job.fail(error, retry=not is_final)
+        if is_final:
+            signals.task_finished.send(type(self), task_result=self._result(job.id, record))
+        else:
+            log.warning("%s has failed in %r, and will be repeated", record.task, job, exc_info=error)
+
+    def _save(self, job: Job, record: Record) -> None:
+        def commit(put: TxnOperation) -> None:
+            if not self._store.kv.txn().when(job.fence).then(put).commit().succeeded:
+                raise LeaseLost(f"{job!r} no longer belongs to this worker")
+
+        self._write(job.id, record, commit)
+
+    def _write(self, task_id: str, record: Record, commit: Callable[[TxnOperation], None]) -> None:
+        """Pass the put of a record to `commit`. An operation has no `ttl`, so it gets one of the shared leases."""
+        kv, ttl = self._store.kv, self._result_ttl_s
+        sender = kv.sender
+        while True:
+            lease = finished(sender.run(lambda _: sender.expiry.take(ttl, timeout=sender.timeout), is_repeatable=True))
+            try:
+                commit(kv.op.put(self._key(task_id), bytes(record), lease=lease))
+                return
+            except NotFound as error:
+                if not sender.expiry.forget(error):
+                    raise
+
+    def _key(self, task_id: str) -> str:
+        return f"{self._store.prefix}results/{task_id}"
+
+    def _result(self, task_id: str, record: Record) -> Any:
+        """Return Django's `TaskResult` for a record."""
+        task = import_string(record.task)
+        if not isinstance(task, base.Task):
+            raise InvalidTask(f"{record.task} is not a task; put @task above the function's other decorators")
+        queue_name = task_id.rpartition(".")[0]
+        result = base.TaskResult(
+            task=task.using(queue_name=queue_name, run_after=_time(record.run_after), backend=self.alias, priority=0),
+            id=task_id,
+            status=base.TaskResultStatus(record.status),
+            enqueued_at=_time(record.enqueued_at),
+            started_at=_time(record.started_at),
+            last_attempted_at=_time(record.last_attempted_at),
+            finished_at=_time(record.finished_at),
+            args=record.args,
+            kwargs=record.kwargs,
+            backend=self.alias,
+            errors=[base.TaskError(exception_class_path=path, traceback=text) for path, text in record.errors],
+            worker_ids=list(record.worker_ids),
+        )
+        object.__setattr__(result, "_return_value", record.return_value)  # Django's backends set it in this way.
+        return result
+
+
+def backend_of(alias: str) -> RaftkvBackend:
+    """Return a backend of the setting TASKS.
+
+    Raises:
+        ConfigError: there is no such backend, or it is not raftkv's.
+    """
+    backend = task_backends[alias] if alias in task_backends.settings else None
+    if not isinstance(backend, RaftkvBackend):
+        raise ConfigError(f"TASKS[{alias!r}] must exist, and have the BACKEND {__name__}.RaftkvBackend")
+    return backend
+
+
+def _call(result: Any) -> Any:
+    context = [base.TaskContext(task_result=result)] if result.task.takes_context else []
+    with ending_forked_children():
+        return result.task.call(*context, *result.args, **result.kwargs)
+
+
+def _checked_json(value: Any, what: str) -> Any:
+    """Convert a value to the types of JSON.
+
+    Raises:
+        TypeError: JSON has no type for a part of it.
+        ValueError: it is too large, or contains bytes that are not UTF-8.
+    """
+    converted = normalize_json(value)
+    if (size := len(json.dumps(converted))) > JSON_BYTES_MAX:
+        raise ValueError(f"the JSON of {what} of this task has {size} bytes; allowed: {JSON_BYTES_MAX}")
+    return converted
+
+
+def _now() -> str:
+    return str(timezone.now().isoformat())
+
+
+def _text(at: datetime | None) -> str | None:
+    return None if at is None else at.isoformat()
+
+
+def _time(text: str | None) -> datetime | None:
+    return None if text is None else datetime.fromisoformat(text)

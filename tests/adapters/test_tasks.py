@@ -1,0 +1,152 @@
+"""The backend for `django.tasks`, on its backport. `make compat` runs it on Django 6."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.test import override_settings
+from django_tasks.exceptions import TaskResultDoesNotExist
+
+import raftkv
+from raftkv.adapters.django.tasks import RaftkvBackend, backend_of
+from tests.adapters import shop
+from tests.support import PROGRAM_S, WAIT_S
+
+Configure = Callable[..., RaftkvBackend]
+
+
+@pytest.fixture
+def configure(kv: raftkv.Client) -> Iterator[Configure]:
+    """Sets the options of the default backend, and returns it."""
+
+    def with_options(**options: Any) -> RaftkvBackend:
+        default = {"BACKEND": shop.BACKEND, "QUEUES": ["default", "mails"], "OPTIONS": {"client": kv, **options}}
+        stack.enter_context(override_settings(TASKS={"default": default}))
+        return backend_of("default")
+
+    with ExitStack() as stack:
+        yield with_options
+
+
+def work(backend: RaftkvBackend, result: Any) -> Any:
+    """Run one attempt, and return the refreshed result."""
+    backend.run(backend.queue("default").get(timeout=WAIT_S))
+    result.refresh()
+    return result
+
+
+def test_a_finished_task_leaves_only_a_result_that_expires(configure: Configure, kv: raftkv.Client) -> None:
+    backend = configure()
+    result = shop.add.enqueue(1, second=2)
+    assert shop.add.get_result(result.id) == result
+
+    work(backend, result)
+
+    assert (result.status, result.return_value, result.attempts) == ("SUCCESSFUL", 3, 1)
+    assert [(item.name, bool(item.lease)) for item in kv.range(prefix="")] == [
+        (f"django/tasks/results/{result.id}", True)
+    ]
+
+
+def test_a_failed_task_stays_failed_until_its_job_is_retried(configure: Configure) -> None:
+    backend = configure()
+    result = work(backend, shop.fail_until.enqueue(2))
+    assert (result.status, result.errors[0].exception_class) == ("FAILED", ValueError)
+
+    assert backend.queue("default").retry(result.id)
+
+    assert backend.get_result(result.id).status == "READY"
+    assert work(backend, result).return_value == "done"
+
+
+def test_with_retry_a_task_fails_after_its_last_attempt(configure: Configure) -> None:
+    backend = configure(retry=True, attempts=2, pauses=0)
+    result = shop.fail_until.enqueue(3)
+
+    statuses = [work(backend, result).status for _ in range(2)]
+
+    assert statuses == ["READY", "FAILED"]
+    assert [error.traceback.splitlines()[-1] for error in result.errors] == [f"ValueError: attempt {n}" for n in (1, 2)]
+
+
+@override_settings(USE_TZ=False)
+def test_a_task_fails_if_the_queue_gives_up_its_job(configure: Configure) -> None:
+    backend = configure()
+    result = shop.add.enqueue(1, 2)
+
+    backend.queue("default").get(timeout=WAIT_S).fail("the worker died", retry=False)
+
+    result.refresh()
+    assert (result.status, result.errors[0].traceback) == ("FAILED", "the worker died")
+    assert result.finished_at.tzinfo is result.enqueued_at.tzinfo is None
+
+
+def test_a_task_that_the_worker_cannot_import_stays_in_the_queue(
+    configure: Configure, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """During a deployment, an old worker can get a new task."""
+    backend = configure(pauses=0)
+    result = shop.add.enqueue(1, 2)
+    with monkeypatch.context() as old_code:
+        old_code.delattr(shop, "add")
+        backend.run(backend.queue("default").get(timeout=WAIT_S))
+
+    assert work(backend, result).return_value == 3
+
+
+def test_a_deferred_task_is_a_delayed_job_and_is_unknown_once_deleted(configure: Configure) -> None:
+    backend, later = configure(), datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
+    result, queue = shop.add.using(run_after=later).enqueue(1, 2), backend.queue("default")
+    assert queue.find(result.id).due_at == backend.get_result(result.id).task.run_after == later
+
+    queue.delete(result.id)
+
+    for unknown in (result.id, "", "../a.b", 7):
+        with pytest.raises(TaskResultDoesNotExist):
+            backend.get_result(unknown)
+
+
+def test_arguments_and_return_values_that_are_too_large_are_errors(configure: Configure) -> None:
+    backend = configure()
+
+    with pytest.raises(ValueError, match="allowed: 524288"):
+        shop.add.enqueue("x" * 600_000, "")
+    assert "allowed: 524288" in work(backend, shop.text_of.enqueue(2_000_000)).errors[0].traceback
+
+
+@pytest.mark.parametrize(
+    ("argument", "complaint"),
+    [("--queue=other", "allowed: default, mails"), ("--threads=0", "allowed: 1 to"), ("--backend=other", "must exist")],
+)
+def test_the_worker_names_a_wrong_argument(configure: Configure, argument: str, complaint: str) -> None:
+    configure()
+
+    with pytest.raises(CommandError, match=complaint):
+        call_command("raftkv_worker", argument)
+
+
+@pytest.mark.long
+def test_the_worker_finishes_its_task_after_sigterm(configure: Configure, node: str) -> None:
+    configure()
+    result = shop.stop_worker.enqueue()
+
+    done = subprocess.run(
+        [sys.executable, "-c", "from tests.adapters.shop import manage; manage()", "raftkv_worker", "--threads=2"],
+        cwd=Path(__file__).parents[2],
+        env=os.environ | {"RAFTKV_ENDPOINTS": node},
+        capture_output=True,
+        text=True,
+        timeout=PROGRAM_S,
+    )
+
+    assert (done.returncode, done.stdout) == (0, "Waiting for tasks in default, mails\n"), done.stderr
+    assert shop.stop_worker.get_result(result.id).return_value == "finished"
