@@ -63,7 +63,7 @@ bench: $(STAMP) ## Measure puts per second of 1,000 callers, also on etcd if it 
 nemesis: $(STAMP) ## Break three real nodes at random and check the histories of clients: ROUNDS=20 SEED=1
 	$(BIN)/python -m tests.nemesis --rounds $(or $(ROUNDS),20) --seed $(or $(SEED),1) $(ARGS)
 
-compat: $(STAMP) ## Run the test suites of etcd's clients on etcd and on three nodes (needs npm)
+compat: $(STAMP) ## Run the test suites of etcd's clients, Django and limits on etcd and on three nodes (needs npm, micromamba)
 	@$(BIN)/python -m tests.compat $(ARGS)
 
 differential: $(STAMP) ## Send the same random operations to etcd and to raftkv and compare the answers: OPERATIONS=20000 SEED=1

@@ -17,6 +17,8 @@
 must pass on raftkv, except for the differences in `differences.py`. `make compat` also fails if a listed difference no
 longer exists. Continuous integration runs the suites only on raftkv, and compares the results with `baseline.json`.
 
+The suites of Django and `limits` test raftkv's adapters, which run on both systems.
+
 The code of the suites is not in this repository. `tests/server/test_etcdctl.py` compares the output of etcdctl.
 
 Not implemented: suites that need a TLS server with the suite's own certificates.

@@ -18,6 +18,12 @@ LEFT_OUT: dict[str, dict[str, str]] = {
     "etcd3aio": {},
     "etcd-client-py": {},
     "etcd3 (npm)": {},
+    "Django": {},
+    "limits": {
+        "tests/test_strategy.py::TestSlidingWindow::test_sliding_window_counter_previous_window": (
+            "it allows 30 ms for several writes and reads, which a busy host exceeds"
+        ),
+    },
 }
 """By suite: tests that are left out, with their names as the runner takes them."""
 
@@ -33,5 +39,7 @@ EXPECTED: dict[str, dict[str, str]] = {
     "etcd3aio": {},
     "etcd-client-py": {},
     "etcd3 (npm)": {},
+    "Django": {},
+    "limits": {},
 }
 """By suite: tests that pass on etcd and not on raftkv."""

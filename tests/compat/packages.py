@@ -43,8 +43,8 @@ class Package:
     def archive(self) -> str:
         return self.wheel or f"{self.name}-{self.version}.{'tar.gz' if self.registry == 'pypi' else 'tgz'}"
 
-    def fetch(self, folder: Path) -> Path:
-        """The archive, from the folder or from the registry.
+    def fetch(self, folder: Path, *, python: str = sys.executable) -> Path:
+        """The archive, from the folder or from the registry. `python` runs pip, and must be new enough for the package.
 
         Raises:
             FetchError: the registry has no such archive, or another one.
@@ -54,7 +54,7 @@ class Package:
             folder.mkdir(parents=True, exist_ok=True)
             asked = f"{self.name}=={self.version}" if self.registry == "pypi" else f"{self.name}@{self.version}"
             form = "--only-binary" if self.wheel else "--no-binary"
-            pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", form, ":all:", asked]
+            pip = [python, "-m", "pip", "download", "--quiet", "--no-deps", form, ":all:", asked]
             run(pip if self.registry == "pypi" else ["npm", "pack", "--silent", asked], folder)
         found = hashlib.sha256(path.read_bytes()).hexdigest()
         if found != self.sha256:

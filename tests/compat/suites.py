@@ -12,6 +12,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -258,6 +259,51 @@ def _without_suite(name: str, client: str, suite: str) -> Suite:
 ETCD3AIO = _without_suite("etcd3aio", "etcd3aio==0.3.0", "etcd3aio_suite.py")
 ETCD_CLIENT = _without_suite("etcd-client-py", "etcd-client-py==0.5.1", "etcd_client_suite.py")
 
+# Frameworks, with raftkv's adapters
+
+ROOT = Path(__file__).parents[2]
+DJANGO_PYTHON = "python=3.14"
+
+
+def _prepare_django(suite: Suite, folder: Path) -> None:
+    """Django 6 needs Python 3.12. If this Python is older, use one from conda-forge."""
+    python = sys.executable
+    if sys.version_info < (3, 12):
+        run(["micromamba", "create", "-y", "-q", "-p", "./python", "-c", "conda-forge", DJANGO_PYTHON], folder)
+        python = str(folder / "python" / "bin" / "python")
+    (package,) = suite.packages
+    python = str(virtual_environment(folder / "venv", suite.recipe, of=python))
+    unpack(package.fetch(folder, python=python), folder / "suite").rename(folder / "suite" / "source")
+
+
+DJANGO = Suite(
+    name="Django",
+    packages=(Package("pypi", "django", "6.1.4", "15426d60693e8d1cdeb73cbbb776a2222a6953cf9e16de32e303bd9581e3cbef"),),
+    recipe=("asgiref==3.14.0", "sqlparse==0.6.1", "protobuf==7.36.2", "pytest==9.0.3"),
+    prepare=_prepare_django,
+    command=(*PYTEST, "--noconftest", "{inside}/django_suite.py"),
+    suite="suite/source/tests",
+    environment=lambda endpoint: {"TESTED_SERVER": endpoint, "PYTHONPATH": f"..:{ROOT}"},
+    parse=of_junit,
+    leaving_out=_deselect,
+)
+
+LIMITS = Suite(
+    name="limits",
+    packages=(Package("pypi", "limits", "5.8.0", "c9e0d74aed837e8f6f50d1fcebcf5fd8130957287206bc3799adaee5092655da"),),
+    recipe=("protobuf==7.36.2", "pytest==9.0.3", "pytest-lazy-fixtures==1.4.0", "flaky==3.8.1", "redis==7.0.1"),
+    prepare=_prepare_python,
+    # Its conftest.py starts other stores in containers.
+    command=(
+        *(*PYTEST, "--noconftest", "-p", "limits_server"),
+        *("tests/test_storage.py", "tests/test_strategy.py", "tests/integration"),
+    ),
+    suite="suite/source",
+    environment=lambda endpoint: {"TESTED_SERVER": endpoint, "PYTHONPATH": f"{INSIDE}:{ROOT}"},
+    parse=of_junit,
+    leaving_out=_deselect,
+)
+
 # From npm
 
 NODE_PACKAGES = ("mocha@10.2.0", "chai@4.3.7", "chai-as-promised@7.1.1", "chai-subset@1.6.0", "sinon@9.2.4")
@@ -310,4 +356,6 @@ NODE_ETCD3 = Suite(
     leaving_out=lambda tests: ("--invert", "--grep", "|".join(map(re.escape, tests))),
 )
 
-SUITES = {suite.name: suite for suite in (AETCD, ETCD3, ETCD3GW, ETCETRA, ETCD3AIO, ETCD_CLIENT, NODE_ETCD3)}
+SUITES = {
+    suite.name: suite for suite in (AETCD, ETCD3, ETCD3GW, ETCETRA, ETCD3AIO, ETCD_CLIENT, NODE_ETCD3, DJANGO, LIMITS)
+}

@@ -19,8 +19,8 @@ from tests.compat.systems import has_gateway
 
 pytestmark = pytest.mark.long
 
-TOO_LONG = frozenset({"etcd3 (Python)", "aetcd"})
-"""Left to `make compat`, because they sleep for a minute and more."""
+TOO_LONG = frozenset({"etcd3 (Python)", "aetcd", "Django", "limits"})
+"""Left to `make compat`, because they sleep or install for a minute and more."""
 
 
 def test_client_tests_that_pass_on_etcd_pass_on_raftkv(tmp_path: Path) -> None:
