@@ -11,7 +11,7 @@ import math
 import time
 import traceback
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
@@ -24,8 +24,8 @@ from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, AttemptRules, log, r
 from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, ranges_in
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import Sender
-from raftkv.client.values import KeyValue, TxnResult
-from raftkv.errors import Compacted, InvalidArgument, LeaseLost, NotFound, ResourceExhausted
+from raftkv.client.values import KeyValue, PutResult, RangeResult, TxnResult
+from raftkv.errors import Compacted, InvalidArgument, LeaseLost, NotFound, Outcome, ResourceExhausted
 from raftkv.pb import key_queue_requests, rpc_pb2
 
 T = TypeVar("T")
@@ -56,6 +56,48 @@ class QueueRequests:
 
     async def get(self, key: bytes) -> KeyValue | None:
         return await self._send(lambda: calls.get(key))
+
+    async def claim(self, bids: list[Bid]) -> list[Claim]:
+        """Send bids, and return the claims of those that have succeeded."""
+        try:
+            revision, results = await self._send_bids(bids)
+        except NotFound as error:  # A lease does not exist any more.
+            if len(bids) > 1:
+                return [claim for bid in bids for claim in await self.claim([bid])]
+            bids[0].lease.revoke_soon(error.message)
+            return []
+        claims = []
+        for bid, result in zip(bids, results, strict=True):
+            match result:
+                case PutResult(previous=KeyValue() as old):
+                    item = KeyValue(old.key, old.value, old.create_revision, revision, old.version + 1)
+                    claims.append(Claim(self, bid, item))
+                case RangeResult(items=[claim]) if claim.value == bid.token:  # An earlier copy has succeeded.
+                    found = await self.get(bid.job.item.key)
+                    if found is not None and found.mod_revision == claim.create_revision:
+                        claims.append(Claim(self, bid, found))
+        return claims
+
+    async def _send_bids(self, bids: list[Bid]) -> tuple[int, Sequence[object]]:
+        """Return the revision of the claims, and the result of the first operation of each. Several jobs are first
+        claimed all or nothing, which costs the servers less than a nested transaction for each.
+        """
+        if len(bids) > 1 and not any(bid.job.notes.begun_by for bid in bids):
+            done = await self._try(self.store.claim_all([(bid.job, bid.lease.id, bid.token) for bid in bids]))
+            if done is not None and done.succeeded:
+                return done.revision, done.responses[::2]
+        request = rpc_pb2.TxnRequest(success=[self.store.claim(bid.job, bid.lease.id, bid.token) for bid in bids])
+        done = await self._try(request) or await self.transact(request)
+        return done.revision, [one.responses[0] for one in done.responses if isinstance(one, TxnResult)]
+
+    async def _try(self, request: rpc_pb2.TxnRequest) -> TxnResult | None:
+        """Like `transact`, but return None if the response was too large. A repeated claim returns no values."""
+        try:
+            return await self.transact(request)
+        except ResourceExhausted as error:
+            if error.outcome is Outcome.NOT_APPLIED:
+                raise
+            return None
 
     async def promote(self, due_ns: int, key: bytes) -> None:
         """Move a delayed job to the waiting jobs, unless another worker has done so."""
@@ -118,10 +160,10 @@ class Claim:
         is_timed_out: whether the time limit has ended the attempt.
     """
 
-    def __init__(self, requests: QueueRequests, bid: Bid, item: KeyValue, revision: int) -> None:
+    def __init__(self, requests: QueueRequests, bid: Bid, item: KeyValue) -> None:
         self.bid = bid
         self.job = StoredJob(bid.job.key, item, bid.job.notes)
-        self.entry = QueueEntry(requests.store.taken + bid.job.key, revision, bid.lease.id, revision)
+        self.entry = QueueEntry(requests.store.taken + bid.job.key, item.mod_revision, bid.lease.id, item.mod_revision)
         self.taken_at = time.monotonic()
         self.began_at: float | None = None
         self.is_ending = self.is_ended = self.is_timed_out = False

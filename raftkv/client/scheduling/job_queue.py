@@ -132,7 +132,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         Raises:
             DeadlineExceeded: there was no job in time.
         """
-        return AsyncJob(*await self._get(timeout))
+        return AsyncJob(*await self._get(timeout), self._dispatcher().finisher)
 
     async def count(self, *, timeout: float | None = None) -> int:
         """Return the number of jobs that are waiting, delayed or running."""
@@ -184,7 +184,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
     async def __anext__(self) -> AsyncJob:
         if (job := await self._take(None, is_loop=True)) is None:
             raise StopAsyncIteration
-        return AsyncJob(*job)
+        return AsyncJob(*job, self._dispatcher().finisher)
 
 
 class JobQueue(Jobs, Iterator[Job]):

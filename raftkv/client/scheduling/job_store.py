@@ -255,12 +255,18 @@ class JobStore:
         an earlier copy of this request has created it.
         """
         claim = self.taken + job.key
-        count = PutRequest(key=job.item.key, ignore_value=True, prev_kv=True)
-        writes = [RequestOp(request_put=count), RequestOp(request_put=PutRequest(key=claim, value=token, lease=lease))]
+        writes = self._take(job, lease, token)
         if job.notes.begun_by is not None:
             writes.append(_put(self.notes + job.key, bytes(job.notes)))
         request = TxnRequest(compare=[_unchanged(job.item), _missing(claim)], success=writes, failure=[_get(claim)])
         return RequestOp(request_txn=request)
+
+    def claim_all(self, bids: Sequence[tuple[StoredJob, int, bytes]]) -> TxnRequest:
+        """Take all of several jobs or none, given with the arguments of `claim`. A job that was free is still free if
+        its key is unchanged, because every claim writes this key.
+        """
+        writes = [write for bid in bids for write in self._take(*bid)]
+        return TxnRequest(compare=[_unchanged(job.item) for job, _, _ in bids], success=writes)
 
     def undo_claim(self, job: StoredJob, token: bytes) -> RequestOp:
         """Return the job of a `claim` that might have succeeded. Its lease might have been revoked in the meantime."""
@@ -289,11 +295,18 @@ class JobStore:
                 request.success.append(deletion)
             else:
                 follow_up.ClearField("compare")
-        request.success.extend([_delete(job.item.key), _delete(taken)])
-        if job.notes is not NO_NOTES:
-            request.success.append(_delete(self.notes + job.key))
+        request.success.extend(self._finished(job))
         request.failure.append(_get(taken))
         return builder
+
+    def finish_all(self, jobs: Sequence[StoredJob]) -> TxnRequest:
+        """Delete claimed jobs, provided that none of their claims has changed."""
+        request = TxnRequest()
+        for job in jobs:
+            taken = self.taken + job.key
+            request.compare.add(key=taken, target=Compare.MOD, mod_revision=job.item.mod_revision)
+            request.success.extend([*self._finished(job), *self._free_id(job.key)])
+        return request
 
     def release(self, job: StoredJob, notes: Notes) -> TxnRequest:
         """Delete the claim on a job, unless another worker has claimed the job since."""
@@ -321,6 +334,16 @@ class JobStore:
             success=[*self._remove(job.key), *self._free_id(job.key), *puts],
             failure=[_get(self.failed_notes + job_id)],
         )
+
+    def _take(self, job: StoredJob, lease: int, token: bytes) -> list[RequestOp]:
+        count = PutRequest(key=job.item.key, ignore_value=True, prev_kv=True)
+        claim = PutRequest(key=self.taken + job.key, value=token, lease=lease)
+        return [RequestOp(request_put=count), RequestOp(request_put=claim)]
+
+    def _finished(self, job: StoredJob) -> list[RequestOp]:
+        if job.notes is NO_NOTES:
+            return [_delete(job.item.key), _delete(self.taken + job.key)]
+        return self._remove(job.key)
 
     def _remove(self, key: bytes) -> list[RequestOp]:
         return [_delete(area + key) for area in (self.jobs, self.taken, self.notes)]

@@ -17,6 +17,7 @@ from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.loop_tasks import to_its_end
 from raftkv.client.scheduling.attempts import Duration, is_orderly, log, retried_while_busy, seconds_of
 from raftkv.client.scheduling.claims import Claim
+from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.job_store import JobStore, ranges_in
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient
@@ -38,7 +39,9 @@ class TakenJob:
         item: key and value of the job.
     """
 
-    def __init__(self, client: SendingClient, store: JobStore, worker: Worker, claim: Claim) -> None:
+    def __init__(
+        self, client: SendingClient, store: JobStore, worker: Worker, claim: Claim, finisher: Finisher | None = None
+    ) -> None:
         self.id = claim.job.id
         self.attempt = claim.job.attempts
         self.is_last_attempt = claim.is_last
@@ -47,6 +50,7 @@ class TakenJob:
         self._store = store
         self._worker = worker
         self._claim = claim
+        self._finisher = finisher
         self._entered_by = os.getpid()
         """The process that has entered the `with` block. A child forked within the block must not end the job."""
 
@@ -90,7 +94,9 @@ class TakenJob:
             raise LeaseLost(f"{self!r} {why}: nothing was written")
         claim.is_ending = True
         try:
-            is_done = await self._commit(claim.entry, writes, timeout)
+            finisher = None if writes or timeout is not None else self._finisher
+            is_done = finisher is not None and await finisher.finish(claim.job)
+            is_done = is_done or await self._commit(claim.entry, writes, timeout)
             if not is_done and claim.bid.lease.validity.is_lost:
                 # The job has blocked the renewals, for example by holding the interpreter lock. If no other worker has
                 # begun the job since, repeating it would gain nothing.

@@ -28,26 +28,26 @@ from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import AttemptRules, log, retried_while_busy
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
+from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.job_search import JobSearch
 from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import Sender, take_error
 from raftkv.client.transport.engine import Engine
-from raftkv.client.values import KeyValue, PutResult, RangeResult, TxnResult
-from raftkv.errors import Cancelled, DeadlineExceeded, NotFound, Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.pb import rpc_pb2
 
 BATCH_MAX: Final = 64
-"""Maximum number of jobs that one transaction claims. Servers allow 128 operations by default."""
+"""Maximum number of jobs that one transaction claims, with two operations each."""
 UNDO_MAX: Final = 120
 """Maximum number of unused claims that the last transaction of a client returns. Others use up an attempt."""
 BATCH_BYTES: Final = 256 * 1024
 AHEAD_MAX: Final = 32
-AHEAD_S: Final = 0.25
+AHEAD_S: Final = 0.5
 """A worker claims as many jobs in advance as it has finished within this time."""
 AHEAD_SHARE: Final = 4
 """At most one in this many free jobs is claimed in advance, so that other workers are not left idle."""
-HOLD_S: Final = 1.0
+HOLD_S: Final = 1.5
 ALONE_ATTEMPTS: Final = 2
 """After its worker has died, a job makes this many last attempts alone, because it might kill its process."""
 ALONE_S: Final = 300.0
@@ -131,6 +131,7 @@ class Dispatcher:
     """
 
     def __init__(self, sender: Sender, store: JobStore) -> None:
+        self.finisher = Finisher(sender, store)
         self._requests = QueueRequests(sender, store)
         self._home = sender.home
         self._timeout = sender.timeout
@@ -299,7 +300,7 @@ class Dispatcher:
     async def _send_bids(self) -> None:
         self._start_tending()
         try:
-            claims = await self._claim(self._bids)
+            claims = await self._requests.claim(self._bids)
         except RequestError as error:
             if error.outcome is Outcome.NOT_APPLIED and not isinstance(error, Cancelled):
                 self._bids = []
@@ -316,37 +317,6 @@ class Dispatcher:
             largest = max(len(claim.job.item.value) for claim in claims)
             self._batch_size = max(1, min(BATCH_MAX, BATCH_BYTES // (largest + 1)))
         self._start_tending()
-
-    async def _claim(self, bids: list[Bid]) -> list[Claim]:
-        store, transact = self._requests.store, self._requests.transact
-        request = rpc_pb2.TxnRequest(success=[store.claim(bid.job, bid.lease.id, bid.token) for bid in bids])
-        try:
-            done = await transact(request)
-        except ResourceExhausted as error:
-            if error.outcome is Outcome.NOT_APPLIED:
-                raise
-            done = await transact(request)  # The response was too large. The second one contains only the claims.
-        except NotFound as error:  # A lease does not exist any more.
-            if len(bids) > 1:
-                return [claim for bid in bids for claim in await self._claim([bid])]
-            bids[0].lease.revoke_soon(error.message)
-            return []
-        claims = []
-        for bid, result in zip(bids, done.responses, strict=True):
-            assert isinstance(result, TxnResult), f"{result!r} is not the result of a transaction"
-            if (item := await self._claimed_item(bid, result)) is not None:
-                claims.append(Claim(self._requests, bid, item, item.mod_revision))
-        return claims
-
-    async def _claimed_item(self, bid: Bid, result: TxnResult) -> KeyValue | None:
-        """Return the key of a job after its claim; None if the bid has lost."""
-        match result.responses[0]:
-            case PutResult(previous=KeyValue() as old):
-                return KeyValue(old.key, old.value, old.create_revision, result.revision, old.version + 1)
-            case RangeResult(items=[claim]) if claim.value == bid.token:
-                item = await self._requests.get(bid.job.item.key)
-                return item if item is not None and item.mod_revision == claim.create_revision else None
-        return None
 
     # Looking after claims.
 

@@ -295,6 +295,31 @@ async def test_the_last_attempts_after_a_crash_run_alone(endpoint: str, name: st
     assert running == [1, 1, 1]
 
 
+async def test_a_lost_job_does_not_affect_the_jobs_that_end_at_the_same_time(endpoint: str, name: str) -> None:
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name)
+        await kv.txn().then(*(queue.adding("", id=str(number)) for number in range(70))).commit()
+        jobs = await asyncio.gather(*(queue.get(timeout=WAIT_S) for _ in range(70)))
+        await kv.delete(f"{name}/taken/".encode() + jobs[0].item.key.rpartition(b"/")[2])
+
+        results = await asyncio.gather(*(job.done() for job in jobs), return_exceptions=True)
+
+        assert [type(result) for result in results] == [raftkv.LeaseLost] + [type(None)] * 69
+        assert [job.id async for job in queue.jobs()] == [jobs[0].id]
+        assert await kv.count(prefix=name) == 2
+
+
+async def test_a_job_that_another_worker_took_first_does_not_affect_the_other_claims(endpoint: str, name: str) -> None:
+    async with raftkv.aio.connect(endpoint) as kv, raftkv.aio.connect(endpoint) as other:
+        queue = kv.queue(name)
+        added = [await queue.put("") for _ in range(5)]
+        jobs = [await queue.get(timeout=WAIT_S), await other.queue(name).get(timeout=WAIT_S)]
+
+        jobs += await asyncio.gather(*(queue.get(timeout=WAIT_S) for _ in range(3)))
+
+        assert sorted((job.id, job.attempt) for job in jobs) == [(job_id, 1) for job_id in added]
+
+
 @pytest.mark.parametrize("end", ["close", "pause"])
 def test_jobs_that_were_claimed_in_advance_keep_their_attempts(
     kv: raftkv.Client, name: str, end: str, monkeypatch: pytest.MonkeyPatch
