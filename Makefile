@@ -7,7 +7,7 @@ STAMP := $(VENV)/.installed
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-all sim mutants check format bench nemesis proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes
+.PHONY: help setup compiled demo test test-long test-all sim mutants check format bench nemesis proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -72,6 +72,13 @@ differential: $(STAMP) ## Send the same random operations to etcd and to raftkv 
 
 kubernetes: $(STAMP) ## Run Kubernetes on raftkv and on etcd while nodes of the store are killed (needs micromamba)
 	@$(BIN)/python -m tests.kubernetes $(ARGS)
+
+disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=5000 MEGABYTES=1000 OUTAGE_S=600
+	@$(BIN)/python -m benchmarks.disaster fires --count $(or $(FIRES),100) --rate $(or $(RATE),5000)
+	@$(BIN)/python -m benchmarks.disaster take-over --megabytes $(or $(MEGABYTES),1000) --value-bytes 1000
+	@$(BIN)/python -m benchmarks.disaster points
+	@$(BIN)/python -m benchmarks.disaster outage --seconds $(or $(OUTAGE_S),600) --rate $(or $(RATE),5000)
+	@$(BIN)/python -m benchmarks.disaster cost --count 20 --rate $(or $(RATE),5000)
 
 patroni: $(STAMP) ## Run PostgreSQL under Patroni on raftkv and on etcd while nodes of the store are killed (needs postgresql)
 	@$(BIN)/python -m tests.patroni $(ARGS)

@@ -14,7 +14,7 @@ PACKAGE = Path(__file__).parent.parent / "raftkv"
 ROWS: dict[int, set[str]] = {
     10: {"adapters", "testing", "embedded"},
     9: {"cli", "lab"},
-    8: {"server.gateway", "server.metrics", "server.page"},
+    8: {"backup", "server.gateway", "server.metrics", "server.page"},
     7: {"server", "client", "aio"},
     6: {"node"},
     5: {"transport", "net.caller"},

@@ -103,6 +103,14 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         {f"up{{{N1}}}": "0x200", 'up{job="raftkv",instance="n2"}': "0x200"},
         {"etcdMembersDown", "etcdInsufficientMembers"},
     ),
+    "the backup has stopped": (of_all("raftkv_backup_stored_timestamp_seconds", "60x200"), {"raftkvBackupBehind"}),
+    "the backup is not restored": (
+        {
+            **of_all("raftkv_backup_stored_timestamp_seconds", "0+60x200"),
+            **of_all("raftkv_backup_restored_timestamp_seconds", "60x200"),
+        },
+        {"raftkvBackupUnproven"},
+    ),
     "no leader": ({f"etcd_server_has_leader{{{N1}}}": "0x200"}, {"etcdNoLeader"}),
     "leaders come and go": (
         of_all("etcd_server_leader_changes_seen_total", "0+1x200"),

@@ -155,6 +155,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} was without a leader for {{ $value | humanizeDuration }}"
           mend: "raftkv why --last 1"
+      - alert: raftkvBackupBehind
+        expr: time() - max without (instance, pod) (raftkv_backup_stored_timestamp_seconds) > 120
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the continuous backup is behind: recent writes would be lost with this site"
+          mend: "raftkv doctor"
+      - alert: raftkvBackupUnproven
+        expr: >-
+          max without (instance, pod) (raftkv_backup_problems) > 0
+          or max without (instance, pod) (raftkv_backup_stored_timestamp_seconds)
+          - max without (instance, pod) (raftkv_backup_restored_timestamp_seconds) > 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the continuous backup has a problem, or no restore of it was proven for an hour"
+          mend: "raftkv doctor"
       - alert: raftkvLastBackupTooOld
         expr: >-
           time() - max without (instance, pod) (raftkv_last_backup_timestamp_seconds) > 7 * 86400

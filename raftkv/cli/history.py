@@ -1,4 +1,4 @@
-"""`raftkv history` lists the revisions of a key, and `raftkv revert` restores the value of one revision."""
+"""`raftkv history` lists the revisions of a key or a prefix, and `raftkv revert` restores the values of one revision."""
 
 from __future__ import annotations
 
@@ -6,16 +6,19 @@ import base64
 import json
 import os
 from collections.abc import Iterator
+from itertools import groupby
 from typing import TYPE_CHECKING
 
 import click
 
 from raftkv.cli import goformat
+from raftkv.cli.backup.common import key_file_option
 from raftkv.cli.clients import caller_of
-from raftkv.cli.exits import Failure
+from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import Integer, Settings, wants_json
+from raftkv.cli.options import Integer, Settings, flag, wants_json
 from raftkv.pb import mvcc_pb2, paths, rpc_pb2
+from raftkv.pb.key_ranges import prefix_end
 
 if TYPE_CHECKING:
     from raftkv.net.caller import Caller
@@ -23,17 +26,26 @@ if TYPE_CHECKING:
 HISTORY_EXAMPLES = """
 raftkv history greeting                         list the revisions, the latest last
 raftkv get greeting --rev 5                     show the whole value at revision 5
+raftkv history --prefix config/                 list the revisions that changed or deleted keys of a prefix
 """
-REVERT_EXAMPLES = "raftkv revert greeting 5                        restore the value of revision 5\n"
+REVERT_EXAMPLES = """
+raftkv revert greeting 5                        restore the value of revision 5
+raftkv revert --prefix config/ 5                put back the keys that were deleted since revision 5
+raftkv revert --prefix config/ '10m ago' --from s3://backups/raftkv
+"""
 SHOWN_MAX = 60
 """`raftkv history` shows at most this many bytes of each value."""
 
 
 @command("history", examples=HISTORY_EXAMPLES)
 @takes("KEY", "history command needs one argument, a key")
-def history(settings: Settings, arguments: tuple[str, ...]) -> None:
+@flag("--prefix", help="List the revisions of all keys that begin with KEY, with the numbers of puts and deletions.")
+def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> None:
     """List all revisions of a key since the last compaction."""
     is_json = wants_json(settings)
+    if prefix:
+        _show_prefix(settings, os.fsencode(arguments[0]), is_json)
+        return
     with caller_of(settings) as caller:
         found = list(revisions_of(caller, os.fsencode(arguments[0])))
     if is_json:
@@ -45,8 +57,38 @@ def history(settings: Settings, arguments: tuple[str, ...]) -> None:
 
 @command("revert", examples=REVERT_EXAMPLES)
 @takes("KEY REVISION", "revert command needs two arguments, a key and a revision")
-def revert(ctx: click.Context, settings: Settings, arguments: tuple[str, ...]) -> None:
-    """Restore the value that a key had at a revision. An existing key keeps its lease; a deleted one gets none."""
+@flag("--prefix", help="Put back the deleted keys that begin with KEY.")
+@click.option("--from", "archive", default="", metavar="ARCHIVE", help="Read a backup. REVISION can then be a time.")
+@key_file_option
+@flag("--overwrite", help="Also put back the keys whose value has changed.")
+@flag("--dry-run", help="Only show what would be put back.")
+@flag("--yes", help="Do not ask for a confirmation.")
+def revert(
+    ctx: click.Context,
+    settings: Settings,
+    arguments: tuple[str, ...],
+    prefix: bool,
+    archive: str,
+    key_file: str,
+    overwrite: bool,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Restore the value that a key had at a revision. An existing key keeps its lease; a deleted one gets none.
+
+    With --prefix, the command shows the keys that it would put back, and asks for a confirmation. Keys that were
+    created since the revision stay, and keys whose lease has ended are skipped. The keys are written in many
+    transactions, so repeat the command if it is interrupted.
+    """
+    if prefix:
+        from raftkv.cli.backup.reverting import revert_prefix
+
+        revert_prefix(
+            settings, *arguments, archive=archive, key_file=key_file, overwrite=overwrite, dry_run=dry_run, yes=yes
+        )
+        return
+    if archive or overwrite or dry_run:
+        raise bad_arguments("--from, --overwrite and --dry-run are allowed only with --prefix")
     key = os.fsencode(arguments[0])
     revision = Integer(minimum=1, what="a revision").convert(arguments[1], ctx.command.params[0], ctx)
     with caller_of(settings) as caller:
@@ -89,6 +131,44 @@ def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
             is_whole = seen >= latest if latest else not response.events
             if is_whole and response.header.revision >= now.header.revision:
                 break
+
+
+def _show_prefix(settings: Settings, prefix: bytes, is_json: bool) -> None:
+    rows = []
+    with caller_of(settings) as caller:
+        for revision, group in groupby(_changes_of_prefix(caller, prefix), key=lambda one: one.mod_revision):
+            changes = list(group)
+            puts = sum(bool(one.version) for one in changes)
+            if is_json:
+                rows.append({"revision": revision, "puts": puts, "deletions": len(changes) - puts})
+                continue
+            counts = ", ".join(f"{n:,} {what}" for n, what in ((puts, "put"), (len(changes) - puts, "deleted")) if n)
+            first = goformat.quote(changes[0].key[:SHOWN_MAX]).decode()
+            click.echo(f"{revision:>10}  {counts}: {first}{', ...' if len(changes) > 1 else ''}")
+    if is_json:
+        click.echo(json.dumps(rows))
+
+
+def _changes_of_prefix(caller: Caller, prefix: bytes) -> Iterator[mvcc_pb2.KeyValue]:
+    """Yield the changes of all keys with a prefix, from the last compaction until now."""
+    from raftkv.cli.etcdctl.watch_stream import Following
+
+    key, end = prefix or b"\0", prefix_end(prefix)
+    now = caller.call(paths.RANGE, key=key).header.revision
+    start = 1
+    while start <= now:
+        following = Following(caller, rpc_pb2.WatchCreateRequest(key=key, range_end=end, start_revision=start))
+        following.request_progress()
+        for response in following.responses():
+            if response.compact_revision:
+                start = max(start + 1, response.compact_revision)
+                break
+            if response.canceled:
+                raise Failure(f"the server ended the watch: {response.cancel_reason}")
+            yield from (event.kv for event in response.events)
+            if (response.events[-1].kv.mod_revision if response.events else response.header.revision) >= now:
+                return
+            following.request_progress()
 
 
 def _as_json(one: mvcc_pb2.KeyValue) -> dict[str, object]:

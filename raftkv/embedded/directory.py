@@ -5,6 +5,7 @@
 `kv.sock`        is the member's socket for clients.
 `member.log`     is the member's log; `member.log.1` and `member.log.2` are older logs.
 `member.version` has the highest cluster version that the member supports, and was modified at its last upgrade.
+`member.standby` is the work directory of the backup, if there is one.
 `node/`          is the data directory.
 `sockets`        is a link to a shorter path of this directory, if the paths of the sockets would be too long.
 """
@@ -25,6 +26,8 @@ from raftkv.errors import ConfigError
 from raftkv.net.addresses import UNIX_PATH_BYTES_MAX
 from raftkv.version import CLUSTER_VERSION
 
+BACKUP_VARIABLE_PREFIX = "_RAFTKV_"
+"""The backup process gets the member's variables with this prefix, without the first underscore."""
 _OURS = frozenset({"start.lock", "member.sock", "kv.sock", "peer.sock", "member.log", "node", "sockets"})
 _ALIAS_PREFIX = "raftkv-link-"
 _IGNORED = frozenset({"lost+found"})
@@ -41,6 +44,7 @@ class Settings:
         address: address (`host:port`) of this host; empty: it is determined automatically.
         linger_s: seconds for which the member keeps running after its last worker has disconnected.
         flags: additional flags of `raftkv serve`.
+        backup: archive and flags of `raftkv backup run`; empty: no backup.
     """
 
     cluster: str = "raftkv"
@@ -48,6 +52,7 @@ class Settings:
     address: str = ""
     linger_s: float = 10.0
     flags: tuple[str, ...] = ()
+    backup: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -68,6 +73,7 @@ class Settings:
             "join": (",".join(sorted(running.hosts)), ",".join(sorted(self.hosts))),
             "address": (running.address, self.address),
             "linger": (running.linger_s, self.linger_s),
+            "backup": (running.backup[:1], self.backup[:1]),
         }
         found = [f"{name} is {used!r}, not {wanted!r}" for name, (used, wanted) in values.items() if used != wanted]
         # The values of flags might contain passwords.

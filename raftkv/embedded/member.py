@@ -59,6 +59,7 @@ def member(
     linger: float = LINGER_S,
     start_timeout: float = START_S,
     flags: str | Iterable[str] = (),
+    backup: str | os.PathLike[str] | Sequence[str] = (),
     timeout: float = TIMEOUT_S,
     user: str | None = None,
     password: str | None = None,
@@ -88,6 +89,8 @@ def member(
             other hosts.
         flags: additional flags of `raftkv serve`, such as those for TLS between the members, as a list or as text that
             is split as in a shell.
+        backup: a directory or "s3://BUCKET/NAME" to which every write is copied while the member runs; or a list of
+            such an archive and flags of `raftkv backup run`.
         timeout: default timeout of requests, in seconds, which includes a possible restart of the member.
         user: name of the user, if authentication is enabled.
         password: password of the user.
@@ -100,7 +103,7 @@ def member(
     if os.environ.get(ENVIRONMENT):
         return connect(timeout=timeout, user=user, password=password)
     login = login_of(user, password, with_environment=False)
-    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login)
+    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
     try:
         supervisor.open(start_timeout)
         return MemberClient(supervisor, timeout=timeout, login=login)
@@ -119,6 +122,7 @@ async def member_async(
     linger: float = LINGER_S,
     start_timeout: float = START_S,
     flags: str | Iterable[str] = (),
+    backup: str | os.PathLike[str] | Sequence[str] = (),
     timeout: float = TIMEOUT_S,
     user: str | None = None,
     password: str | None = None,
@@ -133,7 +137,7 @@ async def member_async(
             yield kv
         return
     login = login_of(user, password, with_environment=False)
-    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login)
+    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
     try:
         await asyncio.to_thread(supervisor.open, start_timeout)
         async with connect_async(supervisor.endpoints, timeout=timeout, user=user, password=password) as kv:
@@ -150,6 +154,7 @@ def _supervisor(
     linger: float,
     flags: str | Iterable[str],
     login: Login | None,
+    backup: str | os.PathLike[str] | Sequence[str],
 ) -> Supervisor:
     """Check the arguments of `raftkv.member`, and prepare the directory of the member."""
     check_threads()
@@ -184,6 +189,7 @@ def _supervisor(
         address=own_address(address, hosts),
         linger_s=linger,
         flags=_words(flags),
+        backup=_backup_arguments(backup),
     )
     return Supervisor(Home.create(directory), settings, login)
 
@@ -197,6 +203,16 @@ def _words(flags: str | Iterable[str]) -> tuple[str, ...]:
     if wrong := [word for word in words if not isinstance(word, str)]:
         raise ConfigError(f"flags: {wrong[0]!r} is not text; allowed: text such as '--quota-backend-bytes=8GB'")
     return words
+
+
+def _backup_arguments(backup: str | os.PathLike[str] | Sequence[str]) -> tuple[str, ...]:
+    """Return the arguments of `raftkv backup run`, with an absolute archive. Raises ConfigError."""
+    if not backup:
+        return ()
+    from raftkv.backup.places import place_at
+
+    archive, *flags = [backup] if isinstance(backup, str | os.PathLike) else backup
+    return (str(place_at(os.fspath(archive))), *map(str, flags))
 
 
 def own_address(address: str, hosts: Sequence[str]) -> str:

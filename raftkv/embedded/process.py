@@ -26,6 +26,7 @@ from raftkv.cli.serve.log_format import log_formatter
 from raftkv.cli.serve.node_config import config_from
 from raftkv.cli.serve.node_process import run, run_loop
 from raftkv.config import ServerConfig
+from raftkv.embedded.backup import keep_backup
 from raftkv.embedded.create_or_join import (
     address_towards,
     cluster_to_join,
@@ -196,6 +197,7 @@ class _Member:
                     self._announce(server.node),
                     *([self._publish_address(server.node)] if self._others else []),
                     self._lead_for_workers(server.node),
+                    *([keep_backup(self._home, self._settings.backup)] if self._settings.backup else []),
                 )
             ]
             await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)

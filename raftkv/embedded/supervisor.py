@@ -33,7 +33,7 @@ from raftkv.client.limits import DEFAULT_TIMEOUT_S
 from raftkv.client.synchronous import Client
 from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.login import Login
-from raftkv.embedded.directory import Home, Settings
+from raftkv.embedded.directory import BACKUP_VARIABLE_PREFIX, Home, Settings
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
 from raftkv.errors import MemberStartError, PermissionDenied, RequestError
 from raftkv.lab.cluster.logs import tail
@@ -391,7 +391,11 @@ class Supervisor:
         self._log_offset = path.stat().st_size if path.exists() else 0
         given = {"directory": str(self._home.directory), "settings": self._settings.as_json(), "has_lock": bool(lock)}
         command = [sys.executable, "-P", "-m", "raftkv.embedded.process", json.dumps(given)]
-        _children.append(spawn(command, log=path, environment=_environment(), inherit=lock))
+        environment = _environment()
+        if self._settings.backup and self._login is not None:
+            login = {"USER": self._login.user, "PASSWORD": self._login.password}
+            environment |= {BACKUP_VARIABLE_PREFIX + name: value for name, value in login.items()}
+        _children.append(spawn(command, log=path, environment=environment, inherit=lock))
         return _children[-1]
 
 

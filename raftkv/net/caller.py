@@ -50,7 +50,7 @@ REPEATABLE: Final = frozenset(
         *(paths.RANGE, paths.RANGE_STREAM, paths.STATUS, paths.HASH_KV, paths.ALARM, paths.MEMBER_LIST),
         *(paths.LEASE_KEEP_ALIVE, paths.LEASE_TIME_TO_LIVE, paths.LEASE_LEASES),
         *(paths.AUTH_STATUS, paths.USER_GET, paths.USER_LIST, paths.ROLE_GET, paths.ROLE_LIST),
-        *(paths.FLIGHT_RECORD, paths.NODE_REPORT, paths.SETTINGS_GET),
+        *(paths.FLIGHT_RECORD, paths.NODE_REPORT, paths.SETTINGS_GET, paths.BACKUP_READ),
     }
 )
 """Methods that may be executed twice. Every other method counts as a write."""

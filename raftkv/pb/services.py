@@ -18,6 +18,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from raftkv.pb import (
+    backup_pb2,
     drill_pb2,
     election_pb2,
     flight_pb2,
@@ -34,13 +35,25 @@ OUR_SERVICES = frozenset(
     {
         "raftkv.store.Store",
         "raftkv.peer.Peer",
+        "raftkv.backup.Backup",
         "raftkv.drill.Drill",
         "raftkv.flight.Flight",
         "raftkv.report.Report",
         "raftkv.settings.Settings",
     }
 )
-_FILES = (rpc_pb2, lock_pb2, election_pb2, store_pb2, peer_pb2, flight_pb2, drill_pb2, report_pb2, settings_pb2)
+_FILES = (
+    rpc_pb2,
+    lock_pb2,
+    election_pb2,
+    store_pb2,
+    peer_pb2,
+    flight_pb2,
+    drill_pb2,
+    report_pb2,
+    settings_pb2,
+    backup_pb2,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -54,6 +54,8 @@ READS: Final = frozenset(
         paths.NODE_REPORT,
         paths.SETTINGS_GET,
         paths.FLIGHT_RECORD,
+        paths.BACKUP_READ,
+        paths.BACKUP_REPORT,
         "/grpc.health.v1.Health/Check",
         "/grpc.health.v1.Health/Watch",
     }

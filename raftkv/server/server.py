@@ -442,6 +442,7 @@ class Server:
             machine=parts.machine,
             voters=parts.voters.watch,
             watches=self._services.watches,
+            backups=self._services.backups,
             transport=parts.transport,
             client_traffic=self._client_traffic,
             stopping=self._stopping,

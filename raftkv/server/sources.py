@@ -13,6 +13,7 @@ from raftkv.node import Node
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.dispatch import Services
+from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
@@ -40,6 +41,7 @@ class Sources:
     machine: StateMachine
     voters: VoterWatch
     watches: WatchService
+    backups: BackupService
     transport: PeerTransport
     client_traffic: Traffic
     stopping: asyncio.Event

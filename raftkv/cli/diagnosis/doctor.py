@@ -77,6 +77,7 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
 
 def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
     """Print the problems that were found, and return the exit code."""
+    from raftkv.diagnosis.doctor import backups
     from raftkv.diagnosis.doctor.finding import Level
     from raftkv.diagnosis.doctor.summary import examine, finding_as_json, summary
 
@@ -93,6 +94,8 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
             click.echo(click.style(finding.what, fg="red" if finding.level is Level.CRITICAL else "yellow", bold=True))
             click.echo(f"    {finding.why}")
             click.echo(f"    {click.style(finding.mend, fg='cyan')}")
+    if not as_json and (backup := backups.in_words(cluster)):
+        click.echo(backup)
     return max((finding.level for finding in findings), default=0)
 
 

@@ -15,7 +15,10 @@ from raftkv.extras import import_server
 @click.option(
     "--plain", is_flag=True, help="Print plain lines and show no prompt, as if the output were not a terminal."
 )
-def demo(plain: bool) -> None:
+@click.option(
+    "--fire", is_flag=True, help="Add a second act: destroy all nodes and their disks, and take over from a backup."
+)
+def demo(plain: bool, fire: bool) -> None:
     """Start three nodes, kill the leader, and count the lost writes.
 
     Starts a cluster on this host, writes through the Python client, kills the leader with SIGKILL, shows the outage
@@ -27,9 +30,9 @@ def demo(plain: bool) -> None:
     from raftkv.lab.drill import demo as story
 
     console = Console()
-    interactive = not plain and sys.stdin.isatty() and console.is_terminal
+    interactive = not plain and not fire and sys.stdin.isatty() and console.is_terminal
     try:
-        status = story.run(console, prompt=show_prompt if interactive else None)
+        status = story.run(console, prompt=show_prompt if interactive else None, fire=fire)
     except KeyboardInterrupt:
         console.print("\ninterrupted; everything is cleaned up")
         status = 130

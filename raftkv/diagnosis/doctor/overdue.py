@@ -22,7 +22,8 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     now = max(one.clock for one in reports)
     since = min(one.memories.since for one in reports)
     backup_at = max(one.memories.backup_at for one in reports)
-    if now - max(since, backup_at) > BACKUP_S:
+    has_archive = any(one.backups for one in reports)  # `backups.py` checks it.
+    if not has_archive and now - max(since, backup_at) > BACKUP_S:
         yield Finding(
             check="backup",
             what=f"no backup was saved for {(now - max(since, backup_at)) / DAY_S:.0f} days",

@@ -8,7 +8,7 @@ import re
 from dataclasses import replace
 from typing import Any
 
-from raftkv.diagnosis.doctor import lineage, machines, members, overdue, overload, quorum, spares, tie_breaker
+from raftkv.diagnosis.doctor import backups, lineage, machines, members, overdue, overload, quorum, spares, tie_breaker
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
@@ -37,6 +37,7 @@ def summary(cluster: Cluster) -> dict[str, Any]:
         "spares": sorted(cluster.names(spares_of(cluster).ready)),
         "next_change": next_change(cluster) or None,
         "drill": _drill(cluster),
+        "backup": backups.state_of(cluster),
         "findings": [finding_as_json(finding) for finding in findings],
     }
 
@@ -45,7 +46,7 @@ def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [
         finding
-        for part in (lineage, quorum, tie_breaker, spares, members, overload, machines, overdue)
+        for part in (lineage, quorum, tie_breaker, spares, members, overload, machines, backups, overdue)
         for finding in part.findings(cluster)
     ]
     if not cluster.has_quorum:

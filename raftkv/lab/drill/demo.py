@@ -21,6 +21,7 @@ from rich.text import Text
 from raftkv.lab.cluster import SERVE, LocalCluster
 from raftkv.lab.cluster.probe import KvHash, NodeAnswer
 from raftkv.lab.drill.demo_view import board, in_words
+from raftkv.lab.drill.fire import burn
 from raftkv.lab.drill.target import common_hash
 from raftkv.lab.drill.traffic import Traffic
 from raftkv.lab.drill.view import View, open_view
@@ -44,8 +45,10 @@ def run(
     prompt: Callable[[LocalCluster, Traffic], None] | None = None,
     command: Sequence[str] = SERVE,
     proxy: bool = True,
+    fire: bool = False,
 ) -> int:
     """Run the demo, and then call ``prompt`` if it is given. Without a prompt, the demo prints plain lines.
+    With ``fire``, a second act destroys the cluster, so there must be no prompt.
 
     Returns:
         The exit status, which is 0 if no acknowledged write was lost and all nodes have the same data, and otherwise 1.
@@ -62,6 +65,8 @@ def run(
             cluster.up()
             traffic = stack.enter_context(Traffic(list(cluster.endpoints.values()), tls=cluster.tls))
             good = Story(cluster, traffic, view).tell()
+            if fire and good:
+                good = burn(cluster, traffic, lambda markup: view.step(Text.from_markup(markup)))
         if prompt:
             with Reviver(cluster):
                 prompt(cluster, traffic)

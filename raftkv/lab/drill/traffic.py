@@ -78,6 +78,8 @@ class Traffic:
         self.writer = Writer(self._put, callers=writers, pause_s=pause_s)
         self._timeout_s = timeout_s
         self._acknowledged: dict[str, str] = {}
+        self.acknowledged_at: dict[str, float] = {}
+        """The time of day at which each key was acknowledged."""
         self._unknown: dict[str, str] = {}
         self._refused = 0
         self._closed = False
@@ -178,6 +180,7 @@ class Traffic:
                 self._unknown[key] = value
             return type(error).__name__
         self._acknowledged[key] = value
+        self.acknowledged_at[key] = time.time()
         return None
 
     async def _read_all(self) -> dict[str, str]:

@@ -102,6 +102,7 @@ _ROWS: Final[Mapping[str, Mapping[str, Access]]] = {
     "raftkv.flight.Flight": {"Record": Access.MONITOR},
     "raftkv.report.Report": {"Node": Access.MONITOR},
     "raftkv.settings.Settings": {"Get": Access.SIGNED_IN, "Change": _ROOT, "SetTieBreaker": _ROOT},
+    "raftkv.backup.Backup": {"Read": Access.BACKUP, "Report": Access.BACKUP},
     "raftkv.drill.Drill": {"Break": _ROOT, "Heal": _ROOT},
     "raftkv.peer.Peer": {
         "Stream": _MEMBERS,

@@ -9,6 +9,7 @@ from typing import Final
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from raftkv.diagnosis.doctor.backups import RECENT_S
 from raftkv.diagnosis.doctor.cluster import TRAILING_ENTRIES, spare_of
 from raftkv.diagnosis.drill_result import DrillResult
 from raftkv.raft import RoleName
@@ -49,12 +50,27 @@ class OwnCollector(Collector):
         yield _gauge("last_failover_seconds", flight.failover_s)
         yield _gauge("record_since_timestamp_seconds", flight.since)
         yield _gauge("last_backup_timestamp_seconds", flight.backup_at)
+        yield from self._backups()
         yield _gauge("last_drill_timestamp_seconds", self.drill.at if self.drill else 0)
         yield _gauge("last_drill_passed_timestamp_seconds", self.drill.passed_at if self.drill else 0)
         yield _gauge("last_drill_outage_seconds", self.drill.outage_s if self.drill else 0)
         yield from self._pacing()
         yield self._round_trips()
         yield self._certificate_ends()
+
+    def _backups(self) -> Iterator[Metric]:
+        """Yield the metrics about the continuous backup, which have no values until a backup process has reported."""
+        statuses = self._sources.backups.statuses.values()
+        recent = [one for one in statuses if time.time() - one.reported_at < RECENT_S]
+        for name, value in (
+            ("backup_stored_timestamp_seconds", max((one.stored_at for one in statuses), default=0)),
+            ("backup_restored_timestamp_seconds", max((one.restored_at for one in statuses), default=0)),
+            ("backup_problems", sum(len(one.problems) for one in recent)),
+        ):
+            family = _family(name)
+            if statuses:
+                family.add_metric((), value)
+            yield family
 
     def _spares(self) -> Metric:
         family, voters = _family("spares"), self._sources.voters

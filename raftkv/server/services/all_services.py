@@ -15,6 +15,7 @@ from raftkv.server.drill_faults import links
 from raftkv.server.parts import Parts
 from raftkv.server.queues.key_queues import KeyQueues
 from raftkv.server.services.auth import AuthService
+from raftkv.server.services.backup import BackupService
 from raftkv.server.services.batch_stream import BatchStreams
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.cluster import ClusterService
@@ -97,6 +98,7 @@ class AllServices:
         opened.callback(passwords.close)
         self.health = HealthService(node, look_s=config.heartbeat_interval_ms / 1000)
         cluster = ClusterService(node, parts.members)
+        self.backups = BackupService(node)
         services = (
             kv,
             self._store,
@@ -110,7 +112,8 @@ class AllServices:
             self.health,
             AuthService(node, gate, passwords, parts.versions, token_ttl_s=config.auth_token_ttl_s),
             FlightService(node, config.name),
-            _report_service(parts, self.watches),
+            self.backups,
+            _report_service(parts, self.watches, self.backups),
             *(() if parts.drill is None else (DrillService(node, parts.drill, config.data_dir),)),
         )
         self.dispatch = Services(
@@ -142,7 +145,7 @@ class AllServices:
         self._batches.stop()
 
 
-def _report_service(parts: Parts, watches: WatchService) -> ReportService:
+def _report_service(parts: Parts, watches: WatchService, backups: BackupService) -> ReportService:
     return ReportService(
         parts.node,
         parts.config,
@@ -155,4 +158,5 @@ def _report_service(parts: Parts, watches: WatchService) -> ReportService:
         voters=parts.voters.watch,
         tie_breaker_refusal=lambda: parts.tie_breaker.refusal,
         guard=parts.guard,
+        backups=backups,
     )

@@ -30,6 +30,7 @@ from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
+from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
 from raftkv.storage.set_aside import list_set_aside
@@ -68,6 +69,7 @@ class ReportService:
         voters: VoterWatch,
         tie_breaker_refusal: Callable[[], str],
         guard: LineageGuard,
+        backups: BackupService,
     ) -> None:
         self._node = node
         self._config = config
@@ -80,6 +82,7 @@ class ReportService:
         self._voters = voters
         self._tie_breaker_refusal = tie_breaker_refusal
         self._guard = guard
+        self._backups = backups
         self._started_at = time.time()
         self._machine_id = machine_id()
         self._disk = disk_of(config.data_dir)
@@ -141,6 +144,7 @@ class ReportService:
                 slowed_shares=node.pacer.slowed_shares,
                 is_refusing=node.admission.is_overloaded,
             ),
+            backups=self._backups.statuses.values(),
             # Read the clock last, because the caller compares this time with the arrival of the response.
             clock=time.time(),
         )

@@ -20,17 +20,18 @@ import glob
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
-from dataclasses import replace
 from pathlib import Path
 
 from raftkv.config import ServerConfig
 from raftkv.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory
 from raftkv.errors import ConfigError, CorruptionError, DataDirError
 from raftkv.node import unapplied_entries
+from raftkv.raft.types import Entry
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
+from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.environment import LOCK_FILE as DATABASE_LOCK_FILE
@@ -40,8 +41,6 @@ from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, foreign_files
 from raftkv.storage.owners import owner_kept
 from raftkv.storage.recovery import replay
 
-ENTRIES_AT_ONCE = 1000
-"""Maximum number of log entries to apply before checking whether the database must be committed."""
 RESTORING = ".restoring"
 SNAPSHOT_PREFIX = ".snapshot-"
 
@@ -73,32 +72,58 @@ def restore(
         ConfigError: the log that belongs to the data file is missing.
         StorageError: the disk failed.
     """
+    with new_data_dir(config) as new:
+        _copy_with_log(
+            path, new.state_path, skip_hash_check=skip_hash_check, without_log=without_log, progress=progress
+        )
+        progress("checking the restored data")
+        return new.make_cluster(bump_revision=bump_revision)
+
+
+class NewDataDir:
+    """A data directory during a restore. Put a state into the empty `state_path`, and then call `make_cluster`."""
+
+    def __init__(self, data_dir: DataDir, config: ServerConfig) -> None:
+        self._data_dir = data_dir
+        self._config = config
+        self.state_path = data_dir.state_path
+
+    def make_cluster(self, *, bump_revision: int, ends_renewals: bool = False) -> Identity:
+        """See `make_new_cluster`."""
+        config = self._config
+        bootstrap = Bootstrap(
+            cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
+        )
+        cluster_id = make_new_cluster(
+            self.state_path, bootstrap, bump_revision=bump_revision, ends_renewals=ends_renewals
+        )
+        identity = Identity(cluster_id, config.member_id, config.name)
+        self._data_dir.change_owner(identity)
+        return identity
+
+
+@contextmanager
+def new_data_dir(config: ServerConfig, *, refusals: tuple[type[Exception], ...] = ()) -> Iterator[NewDataDir]:
+    """Yield a data directory that becomes `config.data_dir` if the context ends without an exception.
+
+    `refusals` are further exceptions that mean that the input was refused (`_restoring`).
+    """
     check_host()
     target = config.data_dir
     identity = Identity(config.cluster_id, config.member_id, config.name)
-    bootstrap = Bootstrap(
-        cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
-    )
     with (
         disk_errors(f"cannot make the data directory {target}"),
         owner_kept(target, like=target),
-        _restoring(target) as scratch,
+        _restoring(target, refusals) as scratch,
     ):
         with closing(DataDir.open(scratch, create=identity)) as data_dir:
-            _copy_with_log(
-                path, data_dir.state_path, skip_hash_check=skip_hash_check, without_log=without_log, progress=progress
-            )
-            progress("checking the restored data")
-            cluster_id = make_new_cluster(data_dir.state_path, bootstrap, bump_revision=bump_revision)
-            identity = replace(identity, cluster_id=cluster_id)
-            data_dir.change_owner(identity)
-        _check_free(target)  # A node might have been starting when the restore began.
+            yield NewDataDir(data_dir, config)
+        check_free(target)  # A node might have been starting when the restore began.
         if scratch.name == RESTORING:
             _move_up(scratch)
         else:
             scratch.rename(target)
         sync_directory(scratch.parent)
-    return identity
 
 
 def refuse_unfinished_restore(data_dir: Path) -> None:
@@ -133,13 +158,13 @@ def _marks_of(target: Path) -> list[Path]:
 
 
 @contextmanager
-def _restoring(target: Path) -> Iterator[Path]:
+def _restoring(target: Path, refusals: tuple[type[Exception], ...]) -> Iterator[Path]:
     """Yield an empty, locked scratch directory for a restore, and remove the files of earlier attempts.
 
     After a failure, the directory is emptied but kept, to mark the restore as unfinished. It is removed instead if this
     was the first attempt and its input was refused, or if `target` has become a data directory meanwhile.
     """
-    _check_free(target)
+    check_free(target)
     marks = _marks_of(target)
     scratch = target / RESTORING if target.is_dir() else target.with_name(f".{target.name}{RESTORING}")
     earlier = [mark for mark in marks if mark != scratch]
@@ -158,7 +183,7 @@ def _restoring(target: Path) -> Iterator[Path]:
         except BaseException as error:
             with suppress(OSError):  # The original error is more useful, and the next restore cleans up again.
                 _undo(scratch, target)
-                is_refused = isinstance(error, (ConfigError, CorruptionError, DataDirError))
+                is_refused = isinstance(error, (ConfigError, CorruptionError, DataDirError, *refusals))
                 if (is_refused and not marks) or (target / FORMAT_FILE).exists():
                     scratch.rmdir()
             raise
@@ -198,8 +223,10 @@ def _copy_with_log(
             )
 
 
-def _open_copy(data_dir: Path, state: Path) -> StateMachine:
-    """Copy the database of a stopped member to an empty directory, and apply the member's log to the copy."""
+def copy_of_member(data_dir: Path, state: Path) -> tuple[StateMachine, Sequence[Entry], int]:
+    """Copy the database of a stopped member to an empty directory, and open it. Also returns the entries of the member's
+    log that remain to be applied, and its stored commit index.
+    """
     copy_state(data_dir / "state" / DATA_FILE, state, skip_hash_check=True)
     log = replay(OS_FILES, data_dir / "wal")
     if log is None:
@@ -207,10 +234,17 @@ def _open_copy(data_dir: Path, state: Path) -> StateMachine:
     machine = StateMachine.open(state)
     try:
         entries = unapplied_entries(machine, log.state.base, log.state.entries) or ()
-        for start in range(0, len(entries), ENTRIES_AT_ONCE):
-            machine.apply(entries[start : start + ENTRIES_AT_ONCE])
-            if machine.commit_due():
-                machine.commit()
+    except BaseException:
+        machine.close(commit=False)
+        raise
+    return machine, entries, log.state.hard_state.commit_index
+
+
+def _open_copy(data_dir: Path, state: Path) -> StateMachine:
+    """Copy the database of a stopped member to an empty directory, and apply the member's log to the copy."""
+    machine, entries, _ = copy_of_member(data_dir, state)
+    try:
+        replay_entries(machine, entries)
     except BaseException:
         machine.close(commit=False)
         raise
@@ -265,7 +299,7 @@ def _remove_abandoned_copies(place: Path) -> None:
                     shutil.rmtree(copy)
 
 
-def _check_free(target: Path) -> None:
+def check_free(target: Path) -> None:
     """Raises DataDirError if `target` is a file, or a directory with other files than those of an unfinished restore."""
     with disk_errors(f"cannot look into {target}"):
         moved = {name for mark in _marks_of(target) for name in _moved_up(mark, target)}

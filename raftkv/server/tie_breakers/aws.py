@@ -46,14 +46,16 @@ class Response:
         status: HTTP status.
         code: S3's name of the error, such as `NoSuchKey`.
         data: content of the object.
-        has_objects: whether a list of objects has any entry.
+        names: the objects in one page of a list.
+        is_truncated: whether the list has further pages.
     """
 
     status: int
     code: str = ""
     etag: str = ""
     data: bytes = b""
-    has_objects: bool = False
+    names: tuple[str, ...] = ()
+    is_truncated: bool = False
 
 
 class S3Client:
@@ -64,9 +66,15 @@ class S3Client:
 
     Args:
         before_put: called when a PUT is signed, directly before it is sent.
+        timeout_s: see `TIMEOUT_S`.
+        bytes_max: an object is cut off at this size.
     """
 
-    def __init__(self, before_put: Callable[[], None]) -> None:
+    def __init__(
+        self, before_put: Callable[[], None], *, timeout_s: float | None = None, bytes_max: int = OBJECT_BYTES_MAX
+    ) -> None:
+        self._timeout_s = timeout_s or TIMEOUT_S
+        self._bytes_max = bytes_max
         self._before_put = before_put
         self._client: Any = None
         self._files: dict[str, bytes | None] = {}
@@ -80,7 +88,7 @@ class S3Client:
         """
         self._is_sent = False
         try:
-            return _response_of(getattr(self._current(), operation)(**parameters))
+            return _response_of(getattr(self._current(), operation)(**parameters), self._bytes_max)
         except Exception as error:  # For bad settings and responses, botocore also raises KeyError, RuntimeError etc.
             self.close()  # A server might close the connection if it has not read the request's body.
             if self._is_sent and isinstance(error, exceptions.ClientError):
@@ -106,7 +114,7 @@ class S3Client:
             session = Session()
             paths = map(session.get_config_variable, ("config_file", "credentials_file"))
             self._files = {path: _content(path) for path in paths}
-            self._client = _client_of(session)
+            self._client = _client_of(session, self._timeout_s)
             self._client.meta.events.register("before-send.s3", self._on_send)
         return self._client
 
@@ -116,14 +124,14 @@ class S3Client:
             self._before_put()
 
 
-def _client_of(session: Session) -> Any:
+def _client_of(session: Session, timeout_s: float) -> Any:
     session.register_component("data_loader", _loader())
     # botocore ignores AWS_REGION, which the AWS command line prefers.
     region = os.environ.get("AWS_REGION") or session.get_config_variable("region") or DEFAULT_REGION
     session.set_config_variable("region", region)
     config = Config(
-        connect_timeout=TIMEOUT_S,
-        read_timeout=TIMEOUT_S,
+        connect_timeout=timeout_s,
+        read_timeout=timeout_s,
         # No retries: if the first attempt of a write succeeded, its retry would fail the condition, and a won election
         # would be reported as lost. botocore still follows a redirect to the bucket's region, which is safe because the
         # redirected request was not executed.
@@ -168,13 +176,18 @@ def _content(path: str) -> bytes | None:
         return None
 
 
-def _response_of(parsed: dict[str, Any]) -> Response:
+def _response_of(parsed: dict[str, Any], bytes_max: int) -> Response:
     data = b""
     if "Body" in parsed:
         with closing(parsed["Body"]) as body:
-            data = body.read(OBJECT_BYTES_MAX)
+            data = body.read(bytes_max)
+            if len(data) < bytes_max:
+                data += body.read(1)  # At the end of the data, botocore checks that the response was complete.
     status = parsed["ResponseMetadata"]["HTTPStatusCode"]
-    return Response(status, etag=parsed.get("ETag", ""), data=data, has_objects=bool(parsed.get("Contents")))
+    names = tuple(one.get("Key", "") for one in parsed.get("Contents", ()))
+    return Response(
+        status, etag=parsed.get("ETag", ""), data=data, names=names, is_truncated=parsed.get("IsTruncated", False)
+    )
 
 
 def _reason(error: Exception) -> str:

@@ -72,7 +72,7 @@ class S3Object:
         response = self._call("list_objects_v2", Prefix=directory + prefix, MaxKeys=1)
         if response.status != 200:
             raise self._refusal(response, Outcome.NOT_APPLIED)
-        return response.has_objects
+        return bool(response.names)
 
     def close(self) -> None:
         if self._client is not None:

@@ -69,7 +69,7 @@ def revoke(store: Store, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRe
     return rpc_pb2.LeaseRevokeResponse(header=_header(store))
 
 
-def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -> None:
+def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int, last_revision: int = 0) -> None:
     """Advance the replicated clock, and end the expired leases, each in a revision of its own, as in etcd.
 
     The command is ignored if any of the following is true:
@@ -78,6 +78,8 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -
     - It would set the clock back.
     - It is `coarse` (created while there were no leases), and a lease exists now. A coarse advance can be as large as a
       minute, and could end that lease too early.
+
+    A restore sets `last_revision`, at which no further lease is ended.
     """
     leases = store.leases
     is_meant = command.term == entry_term and not (command.coarse and leases.next_deadline_ms is not None)
@@ -86,7 +88,7 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int) -
         store.dirty = True
         if command.wall_ms and leases.expiries.first is not None:
             _set_wall_clock(leases.expiries, command.wall_ms, entry_term)
-        _end_due(store)
+        _end_due(store, last_revision)
 
 
 def _set_wall_clock(expiries: Expiries, wall_ms: int, term: int) -> None:
@@ -97,11 +99,25 @@ def _set_wall_clock(expiries: Expiries, wall_ms: int, term: int) -> None:
     expiries.set_clock(WallClock(wall_ms, term, is_of_leader=True))
 
 
-def _end_due(store: Store) -> None:
+def end_renewals(store: Store) -> None:
+    """Give every lease its full TTL once more, and then a TTL of 0, so that its next renewal reports it as lost.
+
+    A restore can revive a lock that was released later. If its former holder could renew the lease, the lock would
+    never be free. The leases of keys with a TTL keep their expiry time.
+    """
+    store.begin()
+    leases = store.leases
+    for lease in filter(None, map(leases.get, list(leases.by_deadline()))):
+        if leases.expiries.get(lease.id) is None:
+            leases.put(Lease(lease.id, 0, max(lease.deadline_ms, _deadline_ms(leases.clock_ms, lease.ttl_s))))
+            store.dirty = True
+
+
+def _end_due(store: Store, last_revision: int) -> None:
     keys = 0
     for _ in range(LEASES_ENDED_MAX):
         lease = store.leases.next_due()
-        if lease is None:
+        if lease is None or 0 < last_revision <= store.revision:
             return
         expired = _end(store, lease)
         store.operation_counts.expired += expired

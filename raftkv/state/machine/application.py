@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import islice, repeat
+from itertools import islice, repeat, takewhile
 
 from google.protobuf.message import DecodeError
 
@@ -14,6 +14,7 @@ from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import Entry, EntryKind, Membership, SnapshotMeta
 from raftkv.state.auth import NOBODY, Caller
 from raftkv.state.auth.judging import check_command
+from raftkv.state.lease.commands import advance
 from raftkv.state.machine import alarms, settings
 from raftkv.state.machine.answers import Answer, AppliedBatch, apply_command
 from raftkv.state.machine.members import MemberTable, after_change, published, updated, with_roles
@@ -45,6 +46,8 @@ class Application:
         """Set by the state machine whenever it loads the store."""
         self.members_version = 0
         """Counter that increases with each change of the membership or the member table."""
+        self.last_revision = 0
+        """If not 0, commands are skipped once the store has this revision (`StateMachine.stop_at`)."""
 
     def apply(self, entry: Entry, wanted: tuple[int, int] | None) -> Steps[AppliedBatch | None]:
         """Apply a log entry, in steps (`Store.in_steps`).
@@ -83,7 +86,10 @@ class Application:
         store, operations = self._store, batch.commands
         self._note_change(len(operations))
         is_wanted = wanted == (origin, incarnation)
+        commands: Iterable[store_pb2.Command] = operations
         puts = plain_puts(batch, entry.data) if len(operations) >= MANY_COMMANDS else None
+        if self.last_revision and (puts is None or store.revision + len(operations) > self.last_revision):
+            puts, commands = None, takewhile(lambda _: store.revision < self.last_revision, operations)
         if puts is not None and will_succeed(puts, batch, self.records, store.leases.exists):
             revisions = store.put_each(list(zip(puts.keys, puts.values, puts.leases, strict=True)))
             if puts.sessions:
@@ -92,7 +98,7 @@ class Application:
         allowances: Allowances | None = None
         answers: list[Answer] = []
         physical_revision = operations_done = 0
-        for command, caller in zip(operations, _callers_of(batch), strict=False):
+        for command, caller in zip(commands, _callers_of(batch), strict=False):
             if command.HasField("put") and (revision := self._apply_plain_put(store, command, caller)):
                 if is_wanted:
                     answers.append(put_response(revision))
@@ -182,6 +188,9 @@ class Application:
                 return self._raise_version(store, command.raise_version)
             case "auth" | "sign_in" | "tokens_used":
                 return self._change_users(store, command)
+            case "clock_advance" if self.last_revision:
+                advance(store, command.clock_advance, entry_term=term, last_revision=self.last_revision)
+                return None
         work, answers = allowances.work, allowances.given
         answers.begin_answer()
         answer = yield from apply_command(store, command, operation, wanted, term, work=work, answers=answers)

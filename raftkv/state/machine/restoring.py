@@ -12,6 +12,7 @@ from pathlib import Path
 
 from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import CorruptionError
+from raftkv.state.lease.commands import end_renewals
 from raftkv.state.machine import records
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.etcd_snapshot import convert_etcd_snapshot
@@ -88,11 +89,12 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Call
     return export.is_sealed
 
 
-def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 0) -> int:
+def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 0, ends_renewals: bool = False) -> int:
     """Turn the state in a directory into the state of a new cluster, and sync it. Returns the ID of the new cluster.
 
     `bump_revision` is added to the store's revision, and everything before the new revision is compacted. If a client
     of the old cluster asks for a revision that it has seen there, it gets an error that the revision was compacted.
+    With `ends_renewals`, the leases cannot be renewed (`end_renewals`).
 
     Raises:
         CorruptionError, DataDirError, DiskFullError, StorageError
@@ -102,6 +104,8 @@ def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 
         cluster_id = _new_cluster_id(store, bootstrap, bump_revision)
         table = MemberTable(tuple(bootstrap.members), bootstrap.removed)
         records.write_new_identity(store, cluster_id, table, bootstrap.membership)
+        if ends_renewals:
+            end_renewals(store)
         if bump_revision:
             store.skip_to(store.revision + bump_revision)
         store.commit()

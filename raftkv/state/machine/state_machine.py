@@ -295,6 +295,10 @@ class StateMachine:
         self._unflushed.add(entries)
         return batches
 
+    def stop_at(self, revision: int) -> None:
+        """For a restore: skip all commands once the store has this revision, even within an entry; 0: skip none."""
+        self._application.last_revision = revision
+
     def _apply_all(self, entries: Sequence[Entry], wanted: tuple[int, int] | None) -> Steps[list[AppliedBatch]]:
         apply = self._application.apply
         batches: list[AppliedBatch] = []

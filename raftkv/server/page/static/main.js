@@ -1,6 +1,7 @@
 // Follows the cluster through the node that served the page, and switches to another node if that one fails.
 
 import { byId, duration } from "./dom.js";
+import { showBackup } from "./backup.js";
 import { showDrill } from "./drill.js";
 import { listAgain, openKeys } from "./keys.js";
 import { showLeases } from "./leases.js";
@@ -28,6 +29,7 @@ function tell(name, data) {
     showMembers(data);
     charts.add(data);
     showDrill(data.drill);
+    showBackup(data.backup);
     showLeases();
     if (data.has_quorum) listAgain();
   } else if (name === "stories") {

@@ -1,0 +1,54 @@
+# The continuous backup of the cluster in raftkv.yaml. It needs a secret with the address of the archive:
+#
+#   kubectl create secret generic raftkv-backup --from-literal ARCHIVE=s3://BUCKET/NAME \
+#       --from-literal AWS_ACCESS_KEY_ID=... --from-literal AWS_SECRET_ACCESS_KEY=... --from-literal AWS_REGION=...
+#
+# Every entry of the secret becomes a variable, such as AWS_ENDPOINT_URL, or RAFTKV_USER with authentication.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: raftkv-backup
+  labels: {app: raftkv-backup}
+spec:
+  # During an update, the old and the new pod share the archive.
+  replicas: 1
+  selector:
+    matchLabels: {app: raftkv-backup}
+  template:
+    metadata:
+      labels: {app: raftkv-backup}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: backup
+          image: raftkv
+          imagePullPolicy: IfNotPresent
+          envFrom:
+            - secretRef: {name: raftkv-backup}
+          env:
+            - name: RAFTKV_ENDPOINTS
+              value: raftkv-0.raftkv-peers:2379,raftkv-1.raftkv-peers:2379,raftkv-2.raftkv-peers:2379
+          command: [raftkv, backup, run, $(ARCHIVE), --work-dir, /var/lib/raftkv/standby, --keep, 7d]
+          resources:
+            requests: {cpu: 500m, memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: work, mountPath: /var/lib/raftkv}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        # A new pod restores the standby from the archive. Entries that wait for the archive are lost with the pod.
+        - name: work
+          emptyDir: {}
+        - name: tmp
+          emptyDir: {}

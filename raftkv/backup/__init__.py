@@ -1,0 +1,21 @@
+"""Continuous backup: one process copies the Raft log to an archive, restores it all the time, and is the standby.
+
+    any member ──► source.py ──► spool ──► shipping.py ──► ARCHIVE ──► standby.py ──► local database
+        │          entries, stamps                          ▲   │                          │
+        └── a snapshot now and then ──► bases.py ───────────┘   └─► restore.py        take_over.py
+                                                                    revert.py, lost.py
+
+The archive stores log entries, not watch events, because the log has leases and users, and can be replayed without a
+server. A *timeline* is a log without gaps. It consists of *segments* of about a second, and of *bases*, which are
+snapshots. *Stamps* in the segments relate the log to the time of day. `docs/backup-format.md` describes the objects.
+
+Objects are created only if their name is free, and never changed. Several processes can therefore serve one archive
+without an election: the loser of a name reads that object, and continues after it.
+
+`process.py` runs the parts on threads, so that shipping never waits for the replay. `archive.py` names and reads the
+objects, `envelope.py` compresses and encrypts them, and `places.py` stores them. `verifying.py` checks old objects, and
+deletes expired ones. `replay.py` is the only code that applies segments.
+
+Not implemented: merging of segments, and a take-over without a person. No process can tell a burnt site from one that
+is only cut off.
+"""

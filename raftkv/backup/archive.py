@@ -1,0 +1,254 @@
+"""The objects of an archive: their names, how they are read and written, and what a timeline contains.
+
+    timelines/000002                         Timeline
+    000002/log/00000001/2345                 Segment number 12,345
+    000002/bases/00000007                    Base
+    000002/parts/00000007-RANDOM/000000      a part of its snapshot
+    000002/status                            Status, the only object that is ever replaced
+    expired/000002-00000005                  everything before this base may be missing
+
+Numbers begin at 1 and have no gaps, so the next object is found without a list, and a missing one is noticed.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future, wait
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Final, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from raftkv.backup.envelope import read_keys, unwrap, wrap
+from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.places import Place, place_at
+from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Status, Timeline
+
+M = TypeVar("M", bound=Message)
+K = TypeVar("K")
+T = TypeVar("T")
+
+Progress = Callable[[str, int, int], None]
+"""Called often during long work with its description, the steps done and all steps. An exception ends the work."""
+
+PARALLEL: Final = 8
+TICK_S: Final = 0.1
+DAMAGED_TAIL_MAX: Final = 100
+"""Number of segments at the end of a timeline among which the last readable one is searched."""
+
+
+def no_progress(_what: str, _done: int, _total: int) -> None:
+    return None
+
+
+def timeline_name(number: int) -> str:
+    return f"timelines/{number:06d}"
+
+
+def segment_name(timeline: int, number: int) -> str:
+    return f"{timeline:06d}/log/{number // 10_000:08d}/{number % 10_000:04d}"
+
+
+def base_name(timeline: int, number: int) -> str:
+    return f"{timeline:06d}/bases/{number:08d}"
+
+
+def part_name(timeline: int, base: Base, number: int) -> str:
+    return f"{timeline:06d}/parts/{base.number:08d}-{base.id:016x}/{number:06d}"
+
+
+def status_name(timeline: int) -> str:
+    return f"{timeline:06d}/status"
+
+
+def expired_name(timeline: int, base: int) -> str:
+    return f"expired/{timeline:06d}-{base:08d}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Span:
+    """The extent of one timeline.
+
+    Attributes:
+        bases: the readable bases that have not expired, oldest first.
+        base_count, segment_count: the highest numbers that were used.
+        end, stamp, log_bytes: of the last readable segment.
+        status: the last report of a backup process.
+        damage: describes the objects that should have been read for this span, but are missing or damaged.
+    """
+
+    timeline: Timeline
+    bases: tuple[Base, ...] = ()
+    base_count: int = 0
+    segment_count: int = 0
+    end: Position
+    stamp: Stamp
+    log_bytes: int = 0
+    status: Status
+    damage: tuple[str, ...] = ()
+
+    @property
+    def number(self) -> int:
+        return self.timeline.number
+
+    def after(self, segment: Segment, number: int) -> Span:
+        """Return the span that ends with this segment."""
+        # Copy the fields, because a part of a message keeps the whole message in memory.
+        end, stamp = copy_of(segment.end), copy_of(segment.stamps[-1])
+        return replace(self, segment_count=number, end=end, stamp=stamp, log_bytes=segment.log_bytes)
+
+
+class Archive:
+    """Reads and writes the objects of an archive. Thread-safe.
+
+    All methods raise BackupError if the place fails, and Damage if an object that they need is missing or altered.
+    """
+
+    def __init__(self, place: Place, keys: Sequence[bytes] = ()) -> None:
+        self.place = place
+        self._keys = keys
+
+    @staticmethod
+    def at(address: str, key_file: str = "") -> Archive:
+        """Return the archive at an address, without accessing it. Raises ConfigError."""
+        return Archive(place_at(address), read_keys(Path(key_file)) if key_file else ())
+
+    def __str__(self) -> str:
+        return str(self.place)
+
+    def close(self) -> None:
+        self.place.close()
+
+    def content(self, name: str) -> bytes:
+        data = self.place.get(name)
+        if data is None:
+            raise Damage(f"the object {name} is missing")
+        return unwrap(name, data, self._keys)
+
+    def read(self, name: str, kind: type[M], timeline: Timeline | None = None) -> M:
+        """Return the message in an object, which must belong to `timeline` if that is given."""
+        try:
+            message = kind.FromString(self.content(name))
+        except DecodeError:
+            raise Damage(f"the object {name} is not a {kind.__name__}") from None
+        if timeline is not None and getattr(message, "timeline_id", None) != timeline.id:
+            raise Damage(f"the object {name} belongs to another archive")
+        return message
+
+    def write(self, name: str, content: Message | bytes, *, replaces: bool = False) -> bool:
+        """Store an object. Returns False if it exists, unless `replaces` is set."""
+        data = content if isinstance(content, bytes) else content.SerializeToString()
+        return self.place.put(name, wrap(name, data, self._keys), replaces=replaces)
+
+    def segment(self, timeline: Timeline, number: int) -> Segment:
+        return self.read(segment_name(timeline.number, number), Segment, timeline)
+
+    def base(self, timeline: Timeline, number: int) -> Base:
+        return self.read(base_name(timeline.number, number), Base, timeline)
+
+    def first_kept(self) -> tuple[int, int]:
+        """Return the numbers of the timeline and of the base before which everything has expired."""
+        found = (re.fullmatch(r"expired/(\d{6})-(\d{8})", name) for name in self.place.names("expired"))
+        return max(((int(one[1]), int(one[2])) for one in found if one), default=(1, 1))
+
+    def timeline_numbers(self) -> range:
+        """Return the numbers of all timelines that should exist."""
+        kept = self.first_kept()
+        last = max((kept[0] if kept > (1, 1) else 0, *self._numbers("timelines")))
+        while any(self.place.names(f"{last + 1:06d}/bases")):  # The description of the last timeline is missing.
+            last += 1
+        return range(kept[0], last + 1)
+
+    def begin_timeline(self, timeline: Timeline, after: int) -> Timeline:
+        """Store a new timeline that follows the one with the number `after`, and return it with its number and ID."""
+        timeline = copy_of(timeline)
+        timeline.number, timeline.id = after + 1, secrets.randbits(64) or 1
+        if not self.write(timeline_name(timeline.number), timeline):
+            raise BackupError(f"another process has begun timeline {timeline.number} at the same time")
+        return timeline
+
+    def span(self, number: int) -> Span:
+        """Return the extent of a timeline, from its bases and its last segment."""
+        timeline = self.read(timeline_name(number), Timeline)
+        damage: list[str] = []
+        status = Status()
+        try:
+            if self.place.get(status_name(number)) is not None:
+                status = self.read(status_name(number), Status)
+        except Damage as error:
+            damage.append(str(error))
+        base_count = max((status.base, *self._numbers(f"{number:06d}/bases")))
+        kept_timeline, kept_base = self.first_kept()
+        numbers = range(kept_base if kept_timeline == number else 1, base_count + 1)
+        found = list(in_parallel(partial(self.base, timeline), numbers))
+        bases = tuple(base for base in found if isinstance(base, Base))
+        damage += [str(error) for error in found if isinstance(error, Damage)]
+        known = max(status.segment, bases[-1].segment - 1 if bases else 0)
+        count = max(self._numbers(f"{number:06d}/log", after=segment_name(number, known)), default=known)
+        span = Span(timeline=timeline, end=timeline.start, stamp=timeline.stamp, status=status)
+        oldest = max(1, bases[0].segment - 1 if bases else 1, count - DAMAGED_TAIL_MAX)
+        for last in range(count, oldest - 1, -1):
+            try:
+                span = span.after(self.segment(timeline, last), last)
+                break
+            except Damage as error:
+                damage.append(str(error))
+        if bases and bases[-1].stamp.index >= span.stamp.index and bases[-1].stamp.end > span.stamp.end:
+            span = replace(span, stamp=bases[-1].stamp)
+        return replace(span, bases=bases, base_count=base_count, segment_count=count, damage=tuple(damage))
+
+    def spans(self) -> list[Span | Damage]:
+        """Return the extent of each timeline, oldest first, or why it cannot be read. Raises if there is none."""
+        numbers = self.timeline_numbers()
+        if not numbers:
+            raise BackupError(f"{self} contains no backup")
+        return list(in_parallel(self.span, numbers))
+
+    def _numbers(self, folder: str, *, after: str = "") -> Iterator[int]:
+        """Yield the numbers of the objects in a folder. Files of other programs are ignored."""
+        for name in self.place.names(folder, after=after):
+            if re.fullmatch(r"[0-9]+", digits := name.removeprefix(folder).replace("/", "")):
+                yield int(digits)
+
+
+def copy_of(message: M) -> M:
+    return type(message).FromString(message.SerializeToString())
+
+
+def in_parallel(
+    work: Callable[[K], T], keys: Sequence[K], progress: Progress = no_progress, what: str = ""
+) -> Iterator[T | Damage]:
+    """Yield `work(key)` for all keys in order, and work on the next `PARALLEL` keys meanwhile. Damage is yielded, and
+    other exceptions are raised. `progress` is also called while the archive hangs, so that it can end the wait.
+    """
+    started: Iterable[Future[T]] = (_in_background(partial(work, key)) for key in keys)
+    waiting = deque(islice(started, PARALLEL))
+    for done in range(len(keys)):
+        future = waiting.popleft()
+        progress(what, done, len(keys))
+        while not wait([future], TICK_S).done:
+            progress(what, done, len(keys))
+        waiting.extend(islice(started, 1))
+        error = future.exception()
+        yield error if isinstance(error, Damage) else future.result()
+
+
+def _in_background(work: Callable[[], T]) -> Future[T]:
+    """Run `work` on a daemon thread. With a `ThreadPoolExecutor`, a hanging archive would keep the process alive."""
+    future: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except BaseException as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="archive", daemon=True).start()
+    return future

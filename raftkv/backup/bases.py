@@ -1,0 +1,208 @@
+"""Stores snapshots of the cluster as bases, and restores them."""
+
+from __future__ import annotations
+
+import math
+import os
+import secrets
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from raftkv.backup.archive import Archive, Progress, Span, base_name, in_parallel, part_name
+from raftkv.backup.board import Board, Contact, Options, log
+from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.work_directory import remove_tree
+from raftkv.client.snapshot_file import SnapshotFile
+from raftkv.errors import RequestError
+from raftkv.net.caller import Caller
+from raftkv.pb import paths, rpc_pb2
+from raftkv.pb.backup_pb2 import Base, Stamp, Timeline
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.export import read_export
+from raftkv.state.machine.restoring import copy_state, snapshot_status
+from raftkv.state.machine.snapshot import read_seal
+
+PART_BYTES: Final = 8 << 20
+LOG_BYTES_MIN: Final = 256 << 20
+"""A new base is due when the log since the last one is larger than this and than that base. This bounds the time of a
+restore, and the bases take no more room than the log.
+"""
+LOOK_S: Final = 10.0
+"""Interval between checks for a base of another process."""
+REPAIR_S: Final = 600.0
+"""Minimum interval between two bases that are stored because of damage."""
+CONFIRM_S: Final = 60.0
+PAUSE_S: Final = 0.05
+
+
+def open_base(archive: Archive, timeline: Timeline, base: Base, state: Path, progress: Progress) -> StateMachine:
+    """Restore a base to the empty directory `state`, and open it. The download needs as much room again, beside it.
+
+    Raises:
+        Damage, BackupError, StorageError
+    """
+    names = [part_name(timeline.number, base, number) for number in range(base.parts)]
+    path = state.with_name(f"{state.name}.db")
+    try:
+        with path.open("wb") as file:
+            for part in in_parallel(archive.content, names, progress, f"reading base {base.number}"):
+                if isinstance(part, Damage):
+                    raise part
+                file.write(part)
+        copy_state(path, state, skip_hash_check=False)
+    finally:
+        path.unlink(missing_ok=True)
+    return StateMachine.open(state)
+
+
+def empty_directory(path: Path) -> Path:
+    remove_tree(path)
+    path.mkdir(mode=0o700)
+    return path
+
+
+class BaseKeeper:
+    """Stores a new base whenever one is due. It owns `board.base`.
+
+    Args:
+        connect: returns a new caller for the cluster.
+        path: a file for the snapshot while it is uploaded.
+    """
+
+    def __init__(
+        self, archive: Archive, connect: Callable[[], Caller], path: Path, board: Board, options: Options
+    ) -> None:
+        self._archive = archive
+        self._connect = connect
+        self._path = path
+        self._board = board
+        self._options = options
+        self._timeline_id = self._count = 0
+        self._looked_at = self._repaired_at = -math.inf
+
+    def step(self) -> None:
+        board = self._board
+        if (span := board.span) is None:
+            return
+        if span.timeline.id != self._timeline_id:
+            self._timeline_id, self._count = span.timeline.id, span.base_count
+            board.base = span.bases[-1] if span.bases else None
+        if time.monotonic() - self._looked_at > LOOK_S:
+            self._look(span)
+        confirmed = board.confirmed()
+        if confirmed and confirmed[1].timeline_id == self._timeline_id and self._why_due(*confirmed):
+            self._look(span)
+            if why := self._why_due(*confirmed):
+                self._store(*confirmed, why)
+
+    def _look(self, span: Span) -> None:
+        """Read the bases that were stored since the last call."""
+        while self._archive.place.get(base_name(span.number, self._count + 1)) is not None:
+            with suppress(Damage):  # The verification reports it.
+                self._board.base = self._archive.base(span.timeline, self._count + 1)
+                self._board.needs_base = False
+            self._count += 1
+        self._looked_at = time.monotonic()
+
+    def _why_due(self, span: Span, contact: Contact) -> str:
+        base = self._board.base_of(span)
+        if base is None:
+            return "the timeline has none"
+        if self._board.needs_base and time.monotonic() - self._repaired_at > REPAIR_S:
+            return "the archive is damaged"
+        if contact.cluster_version > base.cluster_version:
+            return "the cluster was upgraded"
+        if span.log_bytes - base.log_bytes > max(LOG_BYTES_MIN, base.size_bytes):
+            return "the log has outgrown the last one"
+        return "the last one is old" if contact.stamp.end - base.stamp.end > self._options.base_every_s else ""
+
+    def _store(self, span: Span, contact: Contact, why: str) -> None:
+        base = Base(
+            timeline_id=span.timeline.id,
+            number=self._count + 1,
+            id=secrets.randbits(64),
+            segment=span.segment_count + 1,
+            log_bytes=span.log_bytes,
+            cluster_version=contact.cluster_version,
+        )
+        try:
+            base.size_bytes = self._download(contact.endpoint)
+            base.parts = math.ceil(base.size_bytes / PART_BYTES)
+            end = self._next_contact(span).stamp.end
+            revision = snapshot_status(self._path).summary.revision
+            self._upload(span, base)
+            index = self._index_of_snapshot(span, index_min=max(span.end.index, contact.stamp.index))
+            base.stamp.CopyFrom(Stamp(begin=contact.stamp.begin, end=end, index=index, revision=revision))
+            self._wait_until(lambda: self._span_of(span).end.index >= index)
+        except BaseException:
+            with suppress(BackupError):  # The parts expire with the next base, and the first error is the useful one.
+                self._delete_parts(span, base)
+            raise
+        finally:
+            self._path.unlink(missing_ok=True)
+        if self._archive.write(base_name(span.number, base.number), base):
+            log.info("stored base %d at revision %d (%d bytes): %s", base.number, revision, base.size_bytes, why)
+        elif self._archive.base(span.timeline, base.number).id != base.id:
+            self._delete_parts(span, base)  # Another process was faster.
+        if self._board.needs_base:
+            self._repaired_at = time.monotonic()
+        self._look(span)
+
+    def _download(self, endpoint: str) -> int:
+        with self._connect() as caller, self._path.open("wb") as file:
+            whole = SnapshotFile(file)
+            try:
+                with caller.stream(endpoint, paths.SNAPSHOT) as stream:
+                    stream.send(b"")
+                    stream.finish()
+                    while (message := stream.read()) is not None:
+                        self._board.check_running()
+                        whole.write(rpc_pb2.SnapshotResponse.FromString(message).blob)
+                return whole.finish()
+            except RequestError as error:
+                raise BackupError(f"cannot get a snapshot from {endpoint}: {error.message}") from None
+
+    def _upload(self, span: Span, base: Base) -> None:
+        def upload(number: int) -> bool:
+            with self._path.open("rb") as file:
+                file.seek(number * PART_BYTES)
+                return self._archive.write(part_name(span.number, base, number), file.read(PART_BYTES), replaces=True)
+
+        list(in_parallel(upload, range(base.parts), self._board.check_running))
+
+    def _index_of_snapshot(self, span: Span, *, index_min: int) -> int:
+        """Return the index of the snapshot, whose file is unusable afterwards. Raises unless it fits the timeline."""
+        os.truncate(self._path, read_export(self._path, skip_hash_check=True).data_bytes)
+        seal = read_seal(self._path)
+        if seal.cluster_id != span.timeline.cluster_id or seal.meta.index < index_min:
+            raise BackupError("the snapshot is from another cluster, or from a member that is behind")
+        return seal.meta.index
+
+    def _next_contact(self, span: Span) -> Contact:
+        """Return a response to a read that began after this call. It proves that the cluster was not replaced."""
+        for _ in range(2):  # The first read might have begun earlier.
+            before = self._board.contact
+            self._wait_until(lambda: self._board.contact is not before)  # noqa: B023 - called in this iteration
+        contact = self._board.contact
+        if contact is None or contact.timeline_id != span.timeline.id:
+            raise BackupError(f"timeline {span.number} has ended before its base was stored")
+        return contact
+
+    def _span_of(self, earlier: Span) -> Span:
+        span = self._board.span
+        return span if span is not None and span.timeline.id == earlier.timeline.id else earlier
+
+    def _wait_until(self, condition: Callable[[], bool]) -> None:
+        deadline = time.monotonic() + CONFIRM_S + self._options.interval_s
+        while not condition():
+            if time.monotonic() > deadline:
+                raise BackupError("the base was not stored, because the log is not being shipped")
+            self._board.stopping.wait(PAUSE_S)
+            self._board.check_running()
+
+    def _delete_parts(self, span: Span, base: Base) -> None:
+        for number in range(base.parts):
+            self._archive.place.delete(part_name(span.number, base, number))

@@ -1,0 +1,136 @@
+"""The settings of a backup process, and the state that its threads share."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from raftkv.backup.archive import Span
+from raftkv.errors import RaftkvError
+from raftkv.pb.backup_pb2 import Base, Stamp, Status
+
+log = logging.getLogger("raftkv.backup")
+
+DAY_S: Final = 86_400.0
+PROBLEM_CHARACTERS_MAX: Final = 500
+
+
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    """The flags of `raftkv backup run`. `keep_s` is 0 if nothing is deleted."""
+
+    interval_s: float = 1.0
+    keep_s: float = 7 * DAY_S
+    base_every_s: float = DAY_S
+    verify_every_s: float = DAY_S
+    buffer_bytes: int = 1 << 30
+
+
+class Contact(NamedTuple):
+    """The last response of a member that continues the timeline with this ID."""
+
+    timeline_id: int
+    endpoint: str
+    stamp: Stamp
+    cluster_version: int
+
+
+class Stopped(Exception):
+    """Ends the work of a thread, because the process stops or a take-over needs the standby."""
+
+
+@dataclass
+class Board:
+    """The state of a backup process. Each field is replaced as a whole, so that all threads can read it without a lock.
+
+    Attributes:
+        span: the timeline that is being written, up to the last segment that is known to be stored.
+        base: the newest base of a timeline.
+        needs_base: set if the archive cannot be restored beyond some damage, until a new base is stored.
+        restored: the last stamp that the standby has reached, with the ID of its timeline.
+        has_mismatch: whether a replay has differed from the cluster. Nothing is deleted then.
+        problems: the current problem of each task.
+    """
+
+    span: Span | None = None
+    contact: Contact | None = None
+    base: Base | None = None
+    needs_base: bool = False
+    restored: tuple[int, Stamp] | None = None
+    has_mismatch: bool = False
+    verified_at: float = 0.0
+    problems: dict[str, str] = field(default_factory=dict)
+    stopping: threading.Event = field(default_factory=threading.Event)
+    bug: BaseException | None = None
+
+    def confirmed(self) -> tuple[Span, Contact] | None:
+        """Return the span and the contact, if the cluster has been found to continue this timeline."""
+        span, contact = self.span, self.contact
+        return (span, contact) if span and contact and contact.timeline_id == span.timeline.id else None
+
+    def base_of(self, span: Span) -> Base | None:
+        base = self.base
+        return base if base is not None and base.timeline_id == span.timeline.id else None
+
+    def status(self, archive: str) -> Status:
+        problems = sorted(set(self.problems.copy().values()) - {""})
+        status = Status(archive=archive, reported_at=time.time(), problems=problems, verified_at=self.verified_at)
+        if (confirmed := self.confirmed()) is None:
+            return status
+        span, contact = confirmed
+        status.segment = span.segment_count
+        if (base := self.base_of(span)) is None:
+            return status  # Segments without a base cannot be restored.
+        # While the cluster's log does not grow, an old stamp is as good as the newest one.
+        stored = contact.stamp if contact.stamp.index <= span.end.index else span.stamp
+        status.base, status.stored_at, status.stored_revision = base.number, stored.begin, stored.revision
+        if (restored := self.restored) is not None and restored[0] == span.timeline.id:
+            status.restored_at, status.restored_revision = restored[1].begin, restored[1].revision
+        return status
+
+    def set_problem(self, task: str, text: str) -> None:
+        """Record and log the problem of a task; an empty text means that it works."""
+        text = text[:PROBLEM_CHARACTERS_MAX]
+        if text and text != self.problems.get(task):
+            log.error("%s: %s", task, text)
+        elif not text and self.problems.get(task):
+            log.info("%s: works again", task)
+        self.problems[task] = text
+
+    def check_running(self, *_progress: object) -> None:
+        """Raise Stopped if the process stops. This method can be used as a `Progress`."""
+        if self.stopping.is_set():
+            raise Stopped
+
+    def start(self, task: str, work: Callable[[], None]) -> threading.Thread:
+        """Run `work` on a thread. An exception other than Stopped is a bug, and stops the process."""
+
+        def run() -> None:
+            try:
+                work()
+            except Stopped:
+                return
+            except BaseException as error:
+                self.bug = error
+                self.stopping.set()
+
+        thread = threading.Thread(target=run, name=task, daemon=True)
+        thread.start()
+        return thread
+
+    def repeat(self, task: str, step: Callable[[], None], *, pause_s: float, retry_s: float) -> None:
+        """Call `step` until the process stops. After each failure, the pause doubles, up to `retry_s`."""
+        wait_s = 0.0
+        while not self.stopping.wait(wait_s):
+            try:
+                step()
+            except (RaftkvError, OSError) as error:
+                self.set_problem(task, str(error))
+                wait_s = min(retry_s, max(1.0, 2 * wait_s))
+            else:
+                self.set_problem(task, "")
+                wait_s = pause_s

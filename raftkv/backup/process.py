@@ -1,0 +1,110 @@
+"""The process of `raftkv backup run`. Each of its tasks has a thread, and continues by itself after a failure."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from raftkv.backup import shipping
+from raftkv.backup.archive import Archive, status_name
+from raftkv.backup.bases import BaseKeeper
+from raftkv.backup.board import Board, Options
+from raftkv.backup.errors import BackupError
+from raftkv.backup.source import Source, ask
+from raftkv.backup.standby import StandbyKeeper
+from raftkv.backup.verifying import Verifier
+from raftkv.backup.work_directory import WorkDirectory
+from raftkv.errors import RequestError
+from raftkv.net.caller import Caller
+from raftkv.pb import paths
+from raftkv.state.mvcc.lmdb_library import check_host
+
+PAUSE_S: Final = 0.1
+REPORT_S: Final = 2.0
+REPORT_TIMEOUT_S: Final = 0.5
+STATUS_S: Final = 60.0
+"""Interval between two writes of the status object, unless it has important news."""
+STOP_S: Final = 10.0
+"""Time for shipping the last entries when the process stops. The rest stays in the spool for the next start."""
+
+
+def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, options: Options, board: Board) -> None:
+    """Back up a cluster until `board.stopping` is set. `connect` returns a new caller for the cluster.
+
+    Raises:
+        BackupError: another process uses the work directory.
+        ConfigError: the work directory has other files.
+    """
+    check_host()
+    work = WorkDirectory(work_path)
+    with work.locked("run") as is_locked, connect() as reader, connect() as reporter:
+        if not is_locked:
+            raise BackupError(f"another backup process uses {work_path}; allowed: a --work-dir for each process")
+        shipper = shipping.Shipper(archive, Source(reader), work, board, options)
+        bases = BaseKeeper(archive, connect, work.path / "upload.db", board, options)
+        status = _StatusWriter(archive, board)
+
+        def keep_standby() -> None:
+            keeper = StandbyKeeper(archive, work, board)
+            board.repeat("standby", keeper.step, pause_s=PAUSE_S, retry_s=10.0)
+            keeper.close()
+
+        def ship() -> None:
+            board.repeat(shipping.TASK, shipper.run, pause_s=PAUSE_S, retry_s=2.0)
+            with suppress(BackupError):  # The status object only repeats what the log and the members were told.
+                status.step(is_forced=True)
+
+        tasks: dict[str, tuple[Callable[[], None], float, float]] = {
+            "bases": (bases.step, PAUSE_S, 60.0),
+            "verifying": (Verifier(archive, board, options).step, 5 * PAUSE_S, 600.0),
+            "status": (status.step, PAUSE_S, STATUS_S),
+            "reporting": (partial(_report, reporter, str(archive), board), REPORT_S, REPORT_S),
+        }
+        threads = [board.start(shipping.TASK, ship), board.start("standby", keep_standby)]
+        threads += [
+            board.start(task, partial(board.repeat, task, step, pause_s=pause_s, retry_s=retry_s))
+            for task, (step, pause_s, retry_s) in tasks.items()
+        ]
+        try:
+            board.stopping.wait()
+        finally:
+            board.stopping.set()
+            deadline = time.monotonic() + STOP_S
+            for thread in threads:
+                thread.join(max(0.0, deadline - time.monotonic()))
+    if board.bug is not None:
+        raise board.bug
+
+
+def _report(caller: Caller, archive: str, board: Board) -> None:
+    """Send the status to every member, so that it outlives any one of them."""
+    for endpoint in caller.endpoints:
+        with suppress(RequestError):  # A member that is down needs no report, and the receiver reports other errors.
+            ask(caller, endpoint, paths.BACKUP_REPORT, board.status(archive), REPORT_TIMEOUT_S)
+
+
+class _StatusWriter:
+    """Writes the status to the archive, for `raftkv backup status`, and so that a missing last object is noticed."""
+
+    def __init__(self, archive: Archive, board: Board) -> None:
+        self._archive = archive
+        self._board = board
+        self._written_at = -math.inf
+        self._news: object = None
+
+    def step(self, *, is_forced: bool = False) -> None:
+        span = self._board.span
+        status = self._board.status(str(self._archive))
+        if span is None or span is not self._board.span or not status.base:
+            return
+        news = (span.number, status.base, bool(status.restored_at), status.verified_at, len(status.problems))
+        if is_forced or news != self._news or time.monotonic() - self._written_at > STATUS_S:
+            if not status.restored_at:
+                status.restored_at, status.restored_revision = span.status.restored_at, span.status.restored_revision
+            self._archive.write(status_name(span.number), status, replaces=True)
+            self._written_at, self._news = time.monotonic(), news

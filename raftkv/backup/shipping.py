@@ -1,0 +1,252 @@
+"""Copies the cluster's log to the archive: one thread receives entries into the spool, and another one ships them.
+
+Entries are treated as bytes, so shipping continues even if this version of raftkv cannot apply them.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from raftkv.backup.archive import Archive, Span, copy_of, segment_name, timeline_name
+from raftkv.backup.board import Board, Contact, Options, log
+from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.source import Gap, OtherHistory, Source, differ
+from raftkv.backup.times import shown
+from raftkv.backup.work_directory import Spool, WorkDirectory
+from raftkv.pb import peer_pb2
+from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Timeline
+from raftkv.server.services.backup import entry_checksum
+
+TASK: Final = "shipping"
+READS_PER_INTERVAL: Final = 5
+READ_PAUSE_MAX_S: Final = 0.2
+IDLE_S: Final = 60.0
+"""Interval between the segments of an idle cluster, which contain only stamps."""
+SEGMENT_BYTES: Final = 8 << 20
+"""A segment of this size is shipped before its interval has ended."""
+BUSY_BYTES: Final = 512 << 10
+"""After a response of this size, the next read follows at once, so that the log is not compacted first."""
+LOOK_S: Final = 10.0
+"""Interval between checks that the timeline is still the latest one of the archive."""
+RETRY_S: Final = 1.0
+CLOCK_ERROR_MAX_S: Final = 5.0
+
+
+class Shipper:
+    """Keeps the latest timeline of the archive up to date. It owns `board.span` and `board.contact`."""
+
+    def __init__(self, archive: Archive, source: Source, work: WorkDirectory, board: Board, options: Options) -> None:
+        self._archive = archive
+        self._source = source
+        self._work = work
+        self._board = board
+        self._options = options
+        self._spool = Spool(work, options.buffer_bytes)
+
+    def run(self) -> None:
+        """Ship segments until the process stops, or until the timeline cannot be continued.
+
+        Raises:
+            BackupError, RequestError: the archive or the cluster cannot be used now.
+        """
+        self._board.contact = None
+        span = self._board.span = self._open()
+        log.info("writing timeline %d of %s, after revision %d", span.number, self._archive, span.stamp.revision)
+        self._board.set_problem(TASK, "")
+        looked_at = time.monotonic()
+        with self._receiving(span) as receiver:
+            while True:
+                is_last = not receiver.is_alive()
+                try:
+                    if time.monotonic() - looked_at > LOOK_S:
+                        if not self._is_latest(span.timeline):
+                            return
+                        looked_at = time.monotonic()
+                    if (segment := self._spool.first(0 if is_last else READ_PAUSE_MAX_S)) is not None:
+                        span = self._board.span = self._ship(span, segment)
+                        self._spool.mark_shipped()
+                    elif is_last:
+                        return
+                    self._board.set_problem(TASK, "")
+                except (Damage, OtherHistory):
+                    raise
+                except BackupError as error:  # The receiver continues meanwhile.
+                    self._board.set_problem(TASK, str(error))
+                    if self._board.stopping.wait(RETRY_S):
+                        return
+
+    def _open(self) -> Span:
+        """Return the timeline that the cluster continues. A new one is begun in an empty archive, and after a gap."""
+        self._archive.place.prepare()
+        numbers = self._archive.timeline_numbers()
+        if not numbers:
+            return self._begin(self._source.present(), 0, "the first backup")
+        try:
+            span = self._archive.span(numbers[-1])
+        except Damage as error:
+            raise BackupError(f"{error}; continue with raftkv backup new-timeline") from None
+        self._check_conditions(span.timeline)
+        for segment in self._work.spooled():
+            if segment.timeline_id == span.timeline.id and segment.start.index <= span.end.index:
+                try:
+                    span = self._ship(span, segment)
+                except OtherHistory:
+                    break  # The cluster's response gives the better explanation.
+        self._board.span = span  # The standby also follows an archive whose cluster is gone.
+        try:
+            self._source.read(span.timeline, span.end, span.stamp.revision)
+        except Gap as gap:
+            present = self._source.present()
+            self._source.read(span.timeline, present.start, span.stamp.revision)  # Another member might have responded.
+            log.warning("times from %s until now cannot be restored: %s", shown(span.stamp.begin), gap)
+            return self._begin(present, span.number, str(gap))
+        return span
+
+    def _begin(self, timeline: Timeline, after: int, reason: str) -> Span:
+        timeline.reason = reason
+        timeline = self._archive.begin_timeline(timeline, after)
+        self._check_conditions(timeline)
+        return self._archive.span(timeline.number)
+
+    def _check_conditions(self, timeline: Timeline) -> None:
+        """Create an existing object again. If the server accepts this, the object keeps its content."""
+        if self._archive.write(timeline_name(timeline.number), timeline):
+            raise BackupError(f"{self._archive} overwrites objects; allowed: a server that supports If-None-Match")
+
+    def _is_latest(self, timeline: Timeline) -> bool:
+        is_same = self._archive.read(timeline_name(timeline.number), Timeline).id == timeline.id
+        return is_same and self._archive.place.get(timeline_name(timeline.number + 1)) is None
+
+    def _ship(self, span: Span, received: Segment) -> Span:
+        """Store what the archive lacks of a segment, and return the span after it."""
+        while (segment := _rest_of(received, span)) is not None:
+            number = span.segment_count + 1
+            if not self._archive.write(segment_name(span.number, number), segment):
+                # The object is from another process, or from an earlier attempt whose outcome was unknown.
+                segment = self._archive.segment(span.timeline, number)
+            span = span.after(segment, number)
+        return span
+
+    @contextmanager
+    def _receiving(self, span: Span) -> Iterator[threading.Thread]:
+        self._spool = Spool(self._work, self._options.buffer_bytes)
+        receiver = Receiver(self._source, self._spool, self._board, span, self._options.interval_s)
+        thread = self._board.start("receiving", receiver.run)
+        try:
+            yield thread
+        finally:
+            receiver.is_wanted = False
+            thread.join()
+
+
+def _rest_of(received: Segment, span: Span) -> Segment | None:
+    """Return the part of a segment that follows the end of a span; None if it has nothing new.
+
+    Raises:
+        OtherHistory: the segment does not continue the span.
+    """
+    known = span.end.index - received.start.index
+    if known > len(received.entries):
+        return None
+    if known < 0 or differ(_position_in(received, known), span.end):
+        raise OtherHistory(f"the archive has another entry {span.end.index}: a second cluster writes to it")
+    entries = received.entries[known:]
+    if not entries and received.stamps[-1].begin <= span.stamp.begin:
+        return None
+    return Segment(
+        timeline_id=received.timeline_id,
+        start=span.end,
+        end=received.end,
+        stamps=received.stamps,
+        log_bytes=span.log_bytes + sum(map(len, entries)),
+        entries=entries,
+    )
+
+
+def _position_in(segment: Segment, count: int) -> Position:
+    """Return the position after the first `count` entries of a segment."""
+    if not count:
+        return segment.start
+    entry = peer_pb2.Entry.FromString(segment.entries[count - 1])
+    return Position(index=entry.index, term=entry.term, checksum=entry_checksum(entry.data))
+
+
+class Receiver:
+    """Collects the entries after a span in segments, and adds one to the spool after each interval."""
+
+    def __init__(self, source: Source, spool: Spool, board: Board, span: Span, interval_s: float) -> None:
+        self.is_wanted = True
+        self._source = source
+        self._spool = spool
+        self._board = board
+        self._timeline = span.timeline
+        self._interval_s = interval_s
+        self._cut_at = -math.inf
+        self._begin_segment(span.end, span.stamp)
+
+    def run(self) -> None:
+        """Receive until the process stops, or until the cluster does not continue the timeline."""
+        pause_s = min(READ_PAUSE_MAX_S, self._interval_s / READS_PER_INTERVAL)
+        while True:
+            is_last, began = self._board.stopping.is_set() or not self.is_wanted, time.monotonic()
+            try:
+                is_busy = self._step(is_last, early_s=pause_s / 2)
+            except (Gap, OtherHistory):
+                return  # The shipper decides what follows, because another process might have shipped further.
+            except BackupError as error:
+                self._board.set_problem("receiving", str(error))
+                is_busy = False
+            else:
+                self._board.set_problem("receiving", "")
+            if is_last:
+                return
+            self._board.stopping.wait(0 if is_busy else began + pause_s - time.monotonic())
+
+    def _step(self, is_last: bool, *, early_s: float) -> bool:
+        """Read once, and cut a segment if that is due. Returns whether the next read should follow at once."""
+        if self._spool.is_full or self._bytes >= 2 * SEGMENT_BYTES:
+            self._cut()
+            raise BackupError("the buffer for the archive is full, so the cluster's log is not read")
+        segment, asked_at = self._segment, time.time()
+        try:
+            found = self._source.read(self._timeline, segment.end, segment.stamps[-1].revision)
+        except BackupError:
+            self._cut()  # These might be the last entries of a cluster that is gone.
+            raise
+        self._add(found)
+        ahead_s = max(found.stamp.begin - time.time(), asked_at - found.stamp.end)
+        text = f"the clocks of this host and of {self._source.endpoint} differ by more than {CLOCK_ERROR_MAX_S:g} s"
+        self._board.set_problem("clock", text if ahead_s > CLOCK_ERROR_MAX_S else "")
+        due_s = self._interval_s - early_s if segment.entries else max(IDLE_S, self._interval_s)
+        if is_last or self._bytes >= SEGMENT_BYTES or time.monotonic() - self._cut_at >= due_s:
+            self._cut()
+        return found.end.index < found.stamp.index or sum(map(len, found.entries)) >= BUSY_BYTES
+
+    def _add(self, found: ReadResponse) -> None:
+        segment, stamps = self._segment, self._segment.stamps
+        if found.entries:
+            segment.entries.extend(found.entries)
+            segment.end.CopyFrom(found.end)
+            self._bytes += sum(map(len, found.entries))
+        if found.stamp.index == segment.end.index:
+            if len(stamps) > 1 and stamps[-2].index == found.stamp.index:
+                del stamps[-1]  # Of the stamps at one index, only the first and the last are useful.
+            stamps.append(found.stamp)
+        stamp = copy_of(found.stamp)
+        self._board.contact = Contact(self._timeline.id, self._source.endpoint, stamp, found.cluster_version)
+
+    def _cut(self) -> None:
+        segment = self._segment
+        if segment.entries or len(segment.stamps) > 1:
+            self._spool.add(segment)
+            self._cut_at = time.monotonic()
+            self._begin_segment(segment.end, segment.stamps[-1])
+
+    def _begin_segment(self, start: Position, stamp: Stamp) -> None:
+        self._segment = Segment(timeline_id=self._timeline.id, start=start, end=start, stamps=[stamp])
+        self._bytes = 0

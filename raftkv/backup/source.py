@@ -1,0 +1,116 @@
+"""Reads committed log entries from any member, and checks that they continue the history in the archive."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from raftkv.backup.errors import BackupError
+from raftkv.errors import Code, RequestError
+from raftkv.net.caller import Caller
+from raftkv.pb import paths
+from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Timeline
+
+TIMEOUT_MIN_S: Final = 1.0
+"""A member keeps only a few seconds of a busy log, so a member that hangs must be left early."""
+TIMEOUT_MAX_S: Final = 8.0
+"""The timeout doubles up to this limit while no member responds in time, because the cluster might only be slow."""
+
+
+class Gap(BackupError):
+    """The cluster has the history of the archive, but no member has the next entry any more."""
+
+
+class OtherHistory(BackupError):
+    """The cluster does not continue the timeline."""
+
+
+class Source:
+    """The members of the cluster. For one thread at a time.
+
+    Attributes:
+        endpoint: the member that has responded last.
+    """
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+        self._timeout_s = TIMEOUT_MIN_S
+        self.endpoint = caller.endpoints[0]
+
+    def present(self) -> Timeline:
+        """Return a timeline that begins at the end of the cluster's log, without number, ID and reason."""
+        found = self._caller.call(paths.BACKUP_READ)
+        return Timeline(cluster_id=found.header.cluster_id, founder=found.founder, start=found.end, stamp=found.stamp)
+
+    def read(self, timeline: Timeline, after: Position, revision: int) -> ReadResponse:
+        """Return the entries that follow `after`, from the first member that has them.
+
+        Args:
+            timeline: the timeline to continue.
+            after: the last entry of the timeline.
+            revision: a revision that the cluster had reached.
+
+        Raises:
+            Gap, OtherHistory
+            BackupError: no member responds.
+        """
+        endpoints = self._caller.endpoints
+        at = endpoints.index(self.endpoint)
+        failures, is_compacted = [], False
+        for endpoint in (*endpoints[at:], *endpoints[:at]):
+            try:
+                found: ReadResponse = ask(
+                    self._caller, endpoint, paths.BACKUP_READ, ReadRequest(after=after.index), self._timeout_s
+                )
+            except RequestError as error:
+                reason = "its raftkv is too old for a backup" if error.code is Code.UNIMPLEMENTED else error.message
+                failures.append(f"{endpoint}: {reason}")
+                continue
+            if why := _why_other(found, timeline, after, revision):
+                raise OtherHistory(
+                    f"the cluster at {endpoint} is not backed up, because {why}. Use another archive, or make this "
+                    "cluster the latest backup with raftkv backup new-timeline"
+                )
+            if not found.is_compacted:
+                self.endpoint, self._timeout_s = endpoint, max(TIMEOUT_MIN_S, 0.95 * self._timeout_s)
+                return found
+            is_compacted = True
+        if is_compacted:
+            raise Gap(f"the members no longer had the entry {after.index + 1}")
+        self._timeout_s = min(2 * self._timeout_s, TIMEOUT_MAX_S)
+        raise BackupError(f"cannot read the cluster's log: {'; '.join(failures)}")
+
+
+def ask(caller: Caller, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
+    """Call one member, and log in first if necessary. Raises RequestError."""
+    try:
+        caller.log_in(endpoint, caller.timeouts.call_s)
+        return caller.call_at(endpoint, path, request, timeout_s)
+    except RequestError as error:
+        if not caller.drop_rejected_token(error.message):
+            raise
+    caller.log_in(endpoint, caller.timeouts.call_s)
+    return caller.call_at(endpoint, path, request, timeout_s)
+
+
+def differ(one: Position, other: Position) -> bool:
+    """Return whether two positions with the same index are known to be different entries."""
+    pairs = ((one.term, other.term), (one.term_mark, other.term_mark), (one.checksum, other.checksum))
+    return any(ours and theirs and ours != theirs for ours, theirs in pairs)
+
+
+def _why_other(found: ReadResponse, timeline: Timeline, after: Position, revision: int) -> str:
+    """Return why a member's log does not continue a timeline; empty if it does."""
+    if found.header.cluster_id != timeline.cluster_id:
+        return f"it has the ID {found.header.cluster_id:x}, and the archive belongs to {timeline.cluster_id:x}"
+    if found.founder and timeline.founder and found.founder != timeline.founder:
+        return "it was created again with the flags of the cluster in the archive"
+    if found.stamp.index < after.index or found.stamp.revision < revision:
+        return f"it is behind the archive: it has revision {found.stamp.revision}, and the archive has {revision}"
+    if differ(found.start, after):
+        return f"its entry {after.index} differs from the one in the archive"
+    is_proven = (found.start.term_mark and after.term_mark) or (found.founder and timeline.founder)
+    if found.is_compacted and not is_proven:
+        return "nothing proves that it has the history of the archive"
+    return ""

@@ -1,0 +1,1 @@
+"""`raftkv backup`, and `raftkv revert --prefix`. The mechanism is in `raftkv.backup`."""

@@ -1,0 +1,225 @@
+"""The group `raftkv backup`, and its commands that write and inspect an archive."""
+
+from __future__ import annotations
+
+import json
+import logging
+import signal
+import sys
+import time
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftkv.cli.backup.common import key_file_option, steps_shown, work_dir_option
+from raftkv.cli.clients import caller_of
+from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
+from raftkv.cli.lazy import Lazy, LazyGroup, takes
+from raftkv.cli.options import Duration, Settings, wants_json
+from raftkv.cli.units import parse_size
+
+if TYPE_CHECKING:
+    from raftkv.backup.archive import Span
+
+INTERVAL_MIN_S = 0.05
+INTERVAL_MAX_S = 3600.0
+SWITCH_INTERVAL_S = 0.001
+"""Python's default of 5 ms would let the replay delay each of the many system calls of an upload by that time."""
+STALE_S = 180.0
+"""`raftkv backup status` fails if the archive is older. An idle cluster writes to it once a minute."""
+
+RUN_EXAMPLES = """
+raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 backup run /mnt/backups/raftkv
+raftkv backup run s3://backups/raftkv --key-file backup.key --keep 30d
+"""
+STATUS_EXAMPLES = "raftkv backup status s3://backups/raftkv\n"
+
+backup = LazyGroup(
+    "backup",
+    help="Copy every write to a directory or to S3, and restore any point in time.",
+    examples=RUN_EXAMPLES + STATUS_EXAMPLES + "raftkv backup restore s3://backups/raftkv --time '10m ago'\n",
+    lazy={
+        "restore": Lazy("backup.restoring", "restore", "Create a data directory from an archive.", "server"),
+        "take-over": Lazy("backup.restoring", "take_over", "Start a new cluster from the standby.", "server"),
+        "lost": Lazy("backup.restoring", "lost", "List the writes that only the old disks have.", "server"),
+    },
+)
+
+
+@backup.subcommand("run", "Back up the cluster continuously.", examples=RUN_EXAMPLES, extra="server")
+@takes("ARCHIVE", "backup run needs one argument: a directory, or s3://BUCKET/NAME")
+@key_file_option
+@work_dir_option
+@click.option("--keep", type=Duration(zero=True), default="7d", help="Time to keep; 0: delete nothing.  [default: 7d]")
+@click.option("--interval", type=Duration(), default="1s", help="Time between two uploads.  [default: 1s]")
+@click.option("--base-every", type=Duration(), default="1d", help="Time between two snapshots.  [default: 1d]")
+@click.option(
+    "--verify-every", type=Duration(), default="1d", help="Time between two checks of all objects.  [default: 1d]"
+)
+@click.option(
+    "--buffer", default="1GB", metavar="SIZE", help="Entries to keep while the archive is down.  [default: 1GB]"
+)
+def run(
+    settings: Settings,
+    arguments: tuple[str, ...],
+    key_file: str,
+    work_dir: str,
+    keep: float,
+    interval: float,
+    base_every: float,
+    verify_every: float,
+    buffer: str,
+) -> None:
+    """Copy every committed write to ARCHIVE, which is a directory or s3://BUCKET/NAME, until SIGTERM or Ctrl-C.
+
+    The process also restores the archive to a standby database all the time, compares it with the cluster, and deletes
+    what is older than --keep. It continues by itself after a failure of the cluster or of the archive, and reports its
+    problems to the members, for `raftkv doctor`. Give it the endpoints of all members.
+    """
+    if not INTERVAL_MIN_S <= interval <= INTERVAL_MAX_S:
+        raise bad_arguments(f"--interval: {interval:g}s; allowed: 50ms to 1h")
+    try:
+        buffer_bytes = parse_size(buffer)
+    except ValueError:
+        buffer_bytes = 0
+    if buffer_bytes < 1:
+        raise bad_arguments(f'--buffer: "{buffer}" is not a size above zero, such as 512MB')
+
+    from raftkv.backup import process
+    from raftkv.backup.archive import Archive
+    from raftkv.backup.board import Board, Options
+
+    options = Options(
+        interval_s=interval,
+        keep_s=keep,
+        base_every_s=base_every,
+        verify_every_s=verify_every,
+        buffer_bytes=buffer_bytes,
+    )
+    archive = Archive.at(arguments[0], key_file)
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        process.run(archive, partial(caller_of, settings), Path(work_dir), options, Board())
+    except KeyboardInterrupt:
+        logging.getLogger("raftkv.backup").info("stopped")
+
+
+@backup.subcommand("status", "Show what an archive can restore.", examples=STATUS_EXAMPLES, extra="server")
+@takes("ARCHIVE", "backup status needs one argument: a directory, or s3://BUCKET/NAME")
+@key_file_option
+def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
+    """Show what would be lost if the cluster were destroyed now, when a restore was last proven, and which times can be
+    restored. Only the archive is read. The exit code is 1 if it has a problem, or no write from the last three minutes.
+    """
+    from raftkv.backup.archive import Archive, Span
+    from raftkv.backup.restore import described
+    from raftkv.backup.times import shown
+    from raftkv.diagnosis.doctor.backups import age_in_words
+
+    is_json = wants_json(settings)
+    with closing(Archive.at(arguments[0], key_file)) as archive:
+        spans = archive.spans()
+    readable = [span for span in spans if isinstance(span, Span)]
+    problems = [str(span) for span in spans if not isinstance(span, Span)]
+    problems += [text for span in readable for text in span.damage]
+    restorable = [span for span in readable if span.bases]
+    if not restorable:
+        raise Failure(f"nothing can be restored from {archive}: {problems[0] if problems else 'it has no base yet'}")
+    last, now = restorable[-1], time.time()
+    problems += last.status.problems
+    if last is not spans[-1]:
+        problems.append("the latest timeline has no base yet")
+    if now - last.stamp.begin > STALE_S:
+        problems.append("the archive is not being written: is raftkv backup run running?")
+    if is_json:
+        click.echo(json.dumps(_as_json(restorable, problems)))
+    else:
+
+        def when(moment: float) -> str:
+            return f"{shown(moment)} ({age_in_words(now - moment)} ago)" if moment else "never"
+
+        click.echo(f"stored     every write from before {when(last.stamp.begin)}, revision {last.stamp.revision}")
+        click.echo(f"restored   up to {when(last.status.restored_at)}, revision {last.status.restored_revision}")
+        click.echo(f"verified   {when(last.status.verified_at)}")
+        for span in restorable:
+            click.echo(f"contains   {described(span)}")
+        for problem in dict.fromkeys(problems):
+            click.echo(f"problem    {problem}")
+    if problems:
+        raise AlreadyReported
+
+
+def _as_json(spans: list[Span], problems: list[str]) -> dict[str, Any]:
+    last = spans[-1]
+    return {
+        "stored_at": last.stamp.begin,
+        "stored_revision": last.stamp.revision,
+        "restored_at": last.status.restored_at or None,
+        "restored_revision": last.status.restored_revision or None,
+        "verified_at": last.status.verified_at or None,
+        "timelines": [
+            {
+                "number": span.number,
+                "cluster_id": f"{span.timeline.cluster_id:x}",
+                "reason": span.timeline.reason,
+                "first_at": span.bases[0].stamp.end,
+                "first_revision": span.bases[0].stamp.revision,
+                "last_at": span.stamp.begin,
+                "last_revision": span.stamp.revision,
+                "bases": len(span.bases),
+            }
+            for span in spans
+        ],
+        "problems": list(dict.fromkeys(problems)),
+    }
+
+
+@backup.subcommand(
+    "verify", "Check every object of an archive.", examples="raftkv backup verify s3://backups/raftkv\n", extra="server"
+)
+@takes("ARCHIVE", "backup verify needs one argument: a directory, or s3://BUCKET/NAME")
+@key_file_option
+def verify(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
+    """Read every object of ARCHIVE, and list those that are damaged or missing. The exit code is 1 if there are any."""
+    from raftkv.backup import verifying
+    from raftkv.backup.archive import Archive
+
+    is_json = wants_json(settings)
+    with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
+        texts = [fault.text for fault in verifying.verify(archive, archive.spans(), progress)]
+    click.echo(json.dumps({"problems": texts}) if is_json else "\n".join(texts) or "every object is intact")
+    if texts:
+        raise AlreadyReported
+
+
+@backup.subcommand(
+    "new-timeline",
+    "Give an archive to another cluster, such as a restored one.",
+    examples="raftkv --endpoints 10.1.0.1:2379 backup new-timeline s3://backups/raftkv\n",
+    extra="server",
+)
+@takes("ARCHIVE", "backup new-timeline needs one argument: a directory, or s3://BUCKET/NAME")
+@key_file_option
+def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
+    """Make the cluster at --endpoints the one whose writes ARCHIVE receives. `raftkv backup run` then continues with it.
+
+    As soon as it has a base, this cluster is the latest backup, even if it is empty. The earlier timelines can still be
+    restored until they are older than --keep.
+    """
+    from raftkv.backup.archive import Archive
+    from raftkv.backup.source import Source
+
+    with closing(Archive.at(arguments[0], key_file)) as archive, caller_of(settings) as caller:
+        spans = archive.spans()  # This also checks the key.
+        timeline = Source(caller).present()
+        timeline.reason = "raftkv backup new-timeline"
+        archive.place.prepare()
+        timeline = archive.begin_timeline(timeline, archive.first_kept()[0] + len(spans) - 1)
+    click.echo(
+        f"timeline {timeline.number} begins at revision {timeline.stamp.revision} of cluster {timeline.cluster_id:x}"
+    )

@@ -1,0 +1,164 @@
+from raftkv.pb import rpc_pb2 as _rpc_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class ReadRequest(_message.Message):
+    __slots__ = ("after",)
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    after: int
+    def __init__(self, after: _Optional[int] = ...) -> None: ...
+
+class ReadResponse(_message.Message):
+    __slots__ = ("header", "stamp", "founder", "cluster_version", "start", "end", "is_compacted", "entries")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    FOUNDER_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    IS_COMPACTED_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    header: _rpc_pb2.ResponseHeader
+    stamp: Stamp
+    founder: int
+    cluster_version: int
+    start: Position
+    end: Position
+    is_compacted: bool
+    entries: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., founder: _Optional[int] = ..., cluster_version: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., is_compacted: _Optional[bool] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class ReportResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class Position(_message.Message):
+    __slots__ = ("index", "term", "term_mark", "checksum")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    TERM_MARK_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    term: int
+    term_mark: int
+    checksum: int
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., term_mark: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
+
+class Stamp(_message.Message):
+    __slots__ = ("begin", "end", "index", "revision")
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    begin: float
+    end: float
+    index: int
+    revision: int
+    def __init__(self, begin: _Optional[float] = ..., end: _Optional[float] = ..., index: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class Timeline(_message.Message):
+    __slots__ = ("number", "id", "cluster_id", "founder", "start", "stamp", "reason", "parent", "parent_revision")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    FOUNDER_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    PARENT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    id: int
+    cluster_id: int
+    founder: int
+    start: Position
+    stamp: Stamp
+    reason: str
+    parent: int
+    parent_revision: int
+    def __init__(self, number: _Optional[int] = ..., id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., founder: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., reason: _Optional[str] = ..., parent: _Optional[int] = ..., parent_revision: _Optional[int] = ...) -> None: ...
+
+class Segment(_message.Message):
+    __slots__ = ("timeline_id", "start", "end", "stamps", "log_bytes", "entries")
+    TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    STAMPS_FIELD_NUMBER: _ClassVar[int]
+    LOG_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    timeline_id: int
+    start: Position
+    end: Position
+    stamps: _containers.RepeatedCompositeFieldContainer[Stamp]
+    log_bytes: int
+    entries: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, timeline_id: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., stamps: _Optional[_Iterable[_Union[Stamp, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class Base(_message.Message):
+    __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version")
+    TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    LOG_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    timeline_id: int
+    number: int
+    id: int
+    parts: int
+    size_bytes: int
+    stamp: Stamp
+    segment: int
+    log_bytes: int
+    cluster_version: int
+    def __init__(self, timeline_id: _Optional[int] = ..., number: _Optional[int] = ..., id: _Optional[int] = ..., parts: _Optional[int] = ..., size_bytes: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., segment: _Optional[int] = ..., log_bytes: _Optional[int] = ..., cluster_version: _Optional[int] = ...) -> None: ...
+
+class Status(_message.Message):
+    __slots__ = ("archive", "reported_at", "stored_at", "stored_revision", "restored_at", "restored_revision", "verified_at", "problems", "segment", "base")
+    ARCHIVE_FIELD_NUMBER: _ClassVar[int]
+    REPORTED_AT_FIELD_NUMBER: _ClassVar[int]
+    STORED_AT_FIELD_NUMBER: _ClassVar[int]
+    STORED_REVISION_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_AT_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_REVISION_FIELD_NUMBER: _ClassVar[int]
+    VERIFIED_AT_FIELD_NUMBER: _ClassVar[int]
+    PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    BASE_FIELD_NUMBER: _ClassVar[int]
+    archive: str
+    reported_at: float
+    stored_at: float
+    stored_revision: int
+    restored_at: float
+    restored_revision: int
+    verified_at: float
+    problems: _containers.RepeatedScalarFieldContainer[str]
+    segment: int
+    base: int
+    def __init__(self, archive: _Optional[str] = ..., reported_at: _Optional[float] = ..., stored_at: _Optional[float] = ..., stored_revision: _Optional[int] = ..., restored_at: _Optional[float] = ..., restored_revision: _Optional[int] = ..., verified_at: _Optional[float] = ..., problems: _Optional[_Iterable[str]] = ..., segment: _Optional[int] = ..., base: _Optional[int] = ...) -> None: ...
+
+class Standby(_message.Message):
+    __slots__ = ("timeline", "base", "segment", "stamp", "is_closed", "notes", "taken_to")
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    BASE_FIELD_NUMBER: _ClassVar[int]
+    SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    IS_CLOSED_FIELD_NUMBER: _ClassVar[int]
+    NOTES_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_TO_FIELD_NUMBER: _ClassVar[int]
+    timeline: Timeline
+    base: int
+    segment: int
+    stamp: Stamp
+    is_closed: bool
+    notes: _containers.RepeatedScalarFieldContainer[str]
+    taken_to: str
+    def __init__(self, timeline: _Optional[_Union[Timeline, _Mapping]] = ..., base: _Optional[int] = ..., segment: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., is_closed: _Optional[bool] = ..., notes: _Optional[_Iterable[str]] = ..., taken_to: _Optional[str] = ...) -> None: ...

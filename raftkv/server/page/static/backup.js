@@ -1,0 +1,12 @@
+// What would be lost with this site, and when a restore was last proven. Problems appear among the findings.
+
+import { duration, element } from "./dom.js";
+
+export function showBackup(backup) {
+  if (!backup?.stored_at) return;
+  const proof = backup.restored_at ? `was last proven ${duration(backup.unproven_ms / 1000)} ago` : "has not been proven yet";
+  document.querySelector("#backup .result").replaceChildren(
+    element("p", {}, "If this site were lost now, at most the writes of the last ", element("b", {}, duration(backup.behind_ms / 1000)), ` would be missing. A restore ${proof}.`),
+    element("p", { class: "soft" }, `${backup.archive}, revision ${backup.stored_revision}`),
+  );
+}

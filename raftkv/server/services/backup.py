@@ -1,0 +1,94 @@
+"""The Backup service gives committed log entries to `raftkv backup run`, and keeps what this process reports.
+
+A member keeps no entries for the backup and never waits for it, so a slow or missing archive cannot slow the cluster.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from typing import Final
+
+from raftkv.errors import InvalidArgument
+from raftkv.lineage import Lineage
+from raftkv.node import Node
+from raftkv.pb import backup_pb2, paths
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.responses import header
+from raftkv.state.machine import StateMachine
+from raftkv.wire import encode_entry_parts
+
+RESPONSE_BYTES: Final = 1 << 20
+RESPONSE_ENTRIES_MAX: Final = 2_000
+"""A response ends with the entry that reaches one of these limits. Building it blocks the event loop for a few ms."""
+STATUS_BYTES_MAX: Final = 16 << 10
+ARCHIVES_MAX: Final = 8
+"""Number of archives whose status a member keeps. A further one replaces the oldest."""
+
+
+def entry_checksum(data: bytes) -> int:
+    """Return `Position.checksum` for the data of an entry. It is never 0, which stands for an unknown checksum."""
+    return 1 << 32 | zlib.crc32(data)
+
+
+class BackupService:
+    """Serves the backup processes of a cluster.
+
+    Attributes:
+        statuses: the last report about each archive since this node started, the oldest first.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self.statuses: dict[str, backup_pb2.Status] = {}
+
+    def methods(self) -> dict[str, Serve]:
+        return {paths.BACKUP_READ: self.read, paths.BACKUP_REPORT: self.report}
+
+    async def read(self, request: backup_pb2.ReadRequest, context: Context) -> backup_pb2.ReadResponse:
+        raft, begin = self._node.raft, time.time()
+        index, revision, lineage, version = await self._node.read(_look, timeout_s=context.hold_s, is_short=True)
+        response = backup_pb2.ReadResponse(
+            header=header(self._node, revision),
+            stamp=backup_pb2.Stamp(begin=begin, end=time.time(), index=index, revision=revision),
+            founder=lineage.founder,
+            cluster_version=version,
+        )
+        last = min(request.after, index) if request.HasField("after") else index
+        response.start.CopyFrom(self._position(last, lineage))
+        response.is_compacted = last < min(index, raft.first_index - 1)
+        if not response.is_compacted:
+            size, limit = 0, min(index, last + RESPONSE_ENTRIES_MAX)
+            while last < limit and size < RESPONSE_BYTES:
+                last += 1
+                entry = raft.entry(last)
+                response.entries.append(b"".join(encode_entry_parts(entry)))
+                size += entry.size
+        response.end.CopyFrom(self._position(last, lineage))
+        return response
+
+    async def report(self, status: backup_pb2.Status, _context: Context) -> backup_pb2.ReportResponse:
+        if status.ByteSize() > STATUS_BYTES_MAX:
+            raise InvalidArgument(f"raftkv: the status has {status.ByteSize()} bytes; allowed: {STATUS_BYTES_MAX}")
+        status.reported_at = time.time()
+        # A process that has just started, or a second one, might know less than an earlier report.
+        if (earlier := self.statuses.pop(status.archive, None)) is not None:
+            if earlier.stored_at > status.stored_at:
+                status.stored_at, status.stored_revision = earlier.stored_at, earlier.stored_revision
+            if earlier.restored_at > status.restored_at:
+                status.restored_at, status.restored_revision = earlier.restored_at, earlier.restored_revision
+        self.statuses[status.archive] = status
+        if len(self.statuses) > ARCHIVES_MAX:
+            del self.statuses[next(iter(self.statuses))]
+        return backup_pb2.ReportResponse()
+
+    def _position(self, index: int, lineage: Lineage) -> backup_pb2.Position:
+        raft, term = self._node.raft, lineage.term_at(index)
+        checksum = entry_checksum(raft.entry(index).data) if index >= raft.first_index else 0
+        number = raft.term_at(index) or term.number
+        return backup_pb2.Position(index=index, term=number, term_mark=term.mark, checksum=checksum)
+
+
+def _look(machine: StateMachine) -> tuple[int, int, Lineage, int]:
+    return machine.applied_index, machine.revision, machine.records.lineage, machine.records.cluster_version

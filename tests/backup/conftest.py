@@ -1,0 +1,30 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftkv.backup.archive import Archive
+from raftkv.lab.cluster import LocalCluster
+from raftkv.net.caller import Caller
+from tests.backup.world import caller_at
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[LocalCluster]:
+    """One member for all tests of a module, which must not stop it."""
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster:
+        cluster.up()
+        yield cluster
+
+
+@pytest.fixture
+def caller(node: LocalCluster) -> Iterator[Caller]:
+    with caller_at([node.endpoint("n1")]) as opened:
+        yield opened
+
+
+@pytest.fixture
+def archive(tmp_path: Path) -> Archive:
+    return Archive.at(str(tmp_path / "archive"))

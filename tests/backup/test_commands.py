@@ -1,0 +1,113 @@
+"""`raftkv revert --prefix`, `history --prefix`, `doctor` and `take-over` with a running member."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+import raftkv as library
+from raftkv.backup.archive import Archive
+from raftkv.net.caller import Caller
+from raftkv.pb import paths
+from raftkv.pb.key_ranges import prefix_end
+from tests.backup.world import Result, backing_up, keys_at, put, raftkv, wait_restored
+from tests.support import wait_for
+
+
+def at(caller: Caller, *arguments: object) -> Result:
+    return raftkv("--endpoints", caller.endpoints[0], *arguments)
+
+
+def values(caller: Caller, prefix: bytes) -> dict[bytes, bytes]:
+    return {kv.key: kv.value for kv in caller.call(paths.RANGE, key=prefix, range_end=prefix_end(prefix)).kvs}
+
+
+def test_revert_shows_its_plan_and_puts_back_only_the_missing_keys(caller: Caller) -> None:
+    lease = caller.call(paths.LEASE_GRANT, TTL=600).ID
+    revision = max(put(caller, "a/gone"), put(caller, "a/changed"), put(caller, "a/lock", lease=lease))
+    deleted = caller.call(paths.DELETE_RANGE, key=b"a/", range_end=b"a0").header.revision
+    caller.call(paths.LEASE_REVOKE, ID=lease)
+    put(caller, "a/changed", "new")
+
+    unconfirmed = at(caller, "revert", "--prefix", "a/", revision)
+    assert (unconfirmed.code, values(caller, b"a/")) == (1, {b"a/changed": b"new"})
+    assert unconfirmed.out.splitlines()[:2] == ['put back    "a/gone"', 'lease ended "a/lock"']
+    assert f'{deleted}  3 deleted: "a/changed", ...' in at(caller, "history", "--prefix", "a/").out
+
+    assert at(caller, "revert", "--prefix", "a/", revision, "--yes").code == 0
+    assert values(caller, b"a/") == {b"a/changed": b"new", b"a/gone": b"v"}
+    assert at(caller, "revert", "--prefix", "a/", revision, "--yes", "--overwrite").code == 0
+    assert values(caller, b"a/") == {b"a/changed": b"v", b"a/gone": b"v"}
+
+
+def test_revert_reads_compacted_keys_from_the_archive(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        revision = max(put(caller, f"b/{number}") for number in range(60))
+        before = values(caller, b"b/")
+        deleted = caller.call(paths.DELETE_RANGE, key=b"b/", range_end=b"b0").header.revision
+        caller.call(paths.COMPACT, revision=deleted)
+        wait_restored(board, deleted)
+
+    assert "allowed: --from ARCHIVE" in at(caller, "revert", "--prefix", "b/", revision).err
+    assert "60 deleted" in at(caller, "history", "--prefix", "b/").out
+    assert at(caller, "revert", "--prefix", "b/", revision, "--from", archive, "--yes").code == 0
+    assert values(caller, b"b/") == before
+
+
+def test_the_members_and_the_archive_tell_what_is_stored(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board, revision := put(caller, "told"))
+        wait_for(lambda: any(one.restored_revision == revision for one in caller.call(paths.NODE_REPORT).backups))
+
+    status = raftkv("backup", "status", archive, "-w", "json")
+    assert (status.code, json.loads(status.out)["restored_revision"]) == (0, revision)
+    assert f"the backup in {archive} lacks at most the last" in at(caller, "doctor").out
+
+
+def test_a_take_over_needs_a_dead_cluster_and_a_confirmation(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    take_over = (
+        "backup",
+        "take-over",
+        archive,
+        "--work-dir",
+        tmp_path / "work",
+        "--data-dir",
+        tmp_path / "new",
+        "--prepare-only",
+    )
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board, revision := put(caller, "alive"))
+
+        alive, unconfirmed = at(caller, *take_over, "--yes"), at(caller, *take_over, "--force")
+
+        wait_restored(board, put(caller, "still alive"))
+    assert "the old cluster still has a leader" in alive.err
+    assert f"(revision {revision}). Later writes might be missing" in unconfirmed.err
+    assert (alive.code, unconfirmed.code, (tmp_path / "new").exists()) == (1, 1, False)
+
+
+def test_a_take_over_without_the_archive_has_the_writes_in_the_spool(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    work = tmp_path / "work"
+    with backing_up(archive, caller.endpoints, work) as board:
+        wait_restored(board)
+        (tmp_path / "archive").rename(tmp_path / "burnt")
+        revision = put(caller, "spooled")
+
+    flags = ("--force", "--yes", "--without-archive", "--prepare-only", "-w", "json")
+    result = at(caller, "backup", "take-over", archive, "--work-dir", work, "--data-dir", tmp_path / "new", *flags)
+
+    assert json.loads(result.out)["restored_revision"] == revision, result
+
+
+@pytest.mark.long
+def test_an_embedded_member_is_backed_up_until_it_stops(archive: Archive, tmp_path: Path) -> None:
+    with library.member(tmp_path / "member", backup=tmp_path / "archive", linger=0) as kv:
+        wait_for(lambda: raftkv("backup", "status", archive).code == 0)
+        kv.put("last", "write")
+
+    assert b"last" in [kv.key for kv in keys_at(archive, tmp_path / "state").kvs]

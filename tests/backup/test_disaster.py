@@ -1,0 +1,17 @@
+"""Short forms of the proofs in `benchmarks/disaster.py`, which check their own results."""
+
+from __future__ import annotations
+
+import pytest
+
+from benchmarks import disaster
+
+pytestmark = pytest.mark.long
+
+
+def test_a_take_over_loses_only_what_it_announces_and_the_old_disks_list_it() -> None:
+    disaster.fires(disaster.parse(["fires", "--count", "1", "--rate", "300", "--seconds", "0.5"]))
+
+
+def test_restores_match_the_cluster_across_an_election_a_compaction_and_a_killed_backup() -> None:
+    assert disaster.points(disaster.parse(["points", "--count", "10"]))["timelines"] == 1

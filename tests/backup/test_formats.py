@@ -1,0 +1,90 @@
+"""Restores from `format-1`, an archive that `make_archive.py` has written. Every later release must read it."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftkv.backup.archive import Archive, segment_name
+from raftkv.backup.errors import Mismatch
+from raftkv.backup.places import Directory
+from raftkv.backup.replay import Target
+from raftkv.pb import rpc_pb2
+from raftkv.state.machine import StateMachine
+from tests.backup.make_archive import KEY
+from tests.backup.world import EVERYTHING, Result, keys_at, raftkv
+
+FORMAT_1 = Path(__file__).with_name("format-1")
+OBJECTS = sorted(str(path.relative_to(FORMAT_1)) for path in FORMAT_1.rglob("*") if path.is_file())
+MANY = [b"many/%02d" % number for number in range(20)]
+
+
+@pytest.fixture
+def copy(tmp_path: Path) -> Path:
+    (tmp_path / "key").write_text(KEY.hex())
+    return shutil.copytree(FORMAT_1, tmp_path / "archive")
+
+
+def backup(command: str, archive: Path, *flags: object) -> Result:
+    return raftkv("backup", command, archive, "--key-file", archive.with_name("key"), *flags)
+
+
+@pytest.mark.parametrize(
+    ("revision", "keys"),
+    [(1, []), (2, [b"a"]), (10, [b"a", b"lock", *MANY[:7]]), (24, [b"lock", *MANY]), (0, MANY)],
+    ids=["base", "first put", "within an entry", "deletion", "latest"],
+)
+def test_format_1_restores_to_a_revision(revision: int, keys: list[bytes], tmp_path: Path) -> None:
+    found = keys_at(Archive(Directory(FORMAT_1), [KEY]), tmp_path / "state", Target(revision=revision))
+
+    assert ([kv.key for kv in found.kvs], found.header.revision) == (keys, revision or 25)
+
+
+@pytest.mark.parametrize(
+    ("flags", "revision", "ttl_s"), [((), 10**12, 0), (("--keep-revision", "--keep-leases"), 3, 600)]
+)
+def test_a_restore_fences_old_clients_by_default(
+    copy: Path, tmp_path: Path, flags: tuple[str, ...], revision: int, ttl_s: int
+) -> None:
+    result = backup("restore", copy, "--revision", 3, "--data-dir", tmp_path / "new", "-w", "json", *flags)
+
+    assert json.loads(result.out)["restored_revision"] == 3
+    with closing(StateMachine.open(tmp_path / "new/state")) as machine:
+        assert (machine.revision, list(machine.records.users.users)) == (revision, ["bob"])
+        assert [kv.mod_revision for kv in machine.range(EVERYTHING).kvs] == [2, 3]
+        assert machine.leases.time_to_live(rpc_pb2.LeaseTimeToLiveRequest(ID=7)).grantedTTL == ttl_s
+        assert machine.clock.next_deadline_ms - machine.clock.clock_ms >= 599_000
+
+
+@pytest.mark.parametrize("is_missing", [False, True], ids=["damaged", "missing"])
+@pytest.mark.parametrize("name", OBJECTS)
+def test_verify_finds_every_object_and_a_restore_is_whole_or_names_it(
+    copy: Path, tmp_path: Path, name: str, is_missing: bool
+) -> None:
+    (copy / name).write_bytes((copy / name).read_bytes()[:-1])
+    if is_missing:
+        (copy / name).unlink()
+
+    verified = backup("verify", copy)
+    result = backup("restore", copy, "--data-dir", tmp_path / "new")
+
+    assert name in verified.out or (is_missing and name.endswith("/status"))  # A new timeline has no status either.
+    assert "restored revision 25 " in result.out or name in result.err
+    assert result.code == 0 or "/log/" not in name or "the last revision that can be reached is" in result.err
+    assert result.code == 0 or sorted(path.name for path in tmp_path.iterdir()) == ["archive", "key"]
+
+
+def test_a_replay_that_differs_from_the_clusters_stamp_is_refused(copy: Path, tmp_path: Path) -> None:
+    archive = Archive(Directory(copy), [KEY])
+    archive.place.prepare()
+    span = archive.span(1)
+    segment = archive.segment(span.timeline, span.segment_count)
+    segment.stamps[-1].revision += 1
+    archive.write(segment_name(1, span.segment_count), segment, replaces=True)
+
+    with pytest.raises(Mismatch, match="but the cluster had 26"):
+        keys_at(archive, tmp_path / "state")

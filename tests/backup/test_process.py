@@ -1,0 +1,173 @@
+"""The backup process with a real member."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from raftkv.backup import verifying
+from raftkv.backup.archive import Archive, no_progress, segment_name
+from raftkv.backup.errors import BackupError
+from raftkv.backup.places import Directory
+from raftkv.backup.replay import Target
+from raftkv.lab.cluster import LocalCluster
+from raftkv.net.caller import Caller
+from raftkv.pb import paths
+from tests.backup.world import EVERYTHING, backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
+from tests.server.tie_breakers.test_minio import minio  # noqa: F401 - a fixture
+from tests.support import needs, wait_for
+
+
+class Unreliable(Directory):
+    """A directory whose writes of segments can hang, or fail after they have happened."""
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root)
+        self.is_working = threading.Event()
+        self.is_working.set()
+        self.failures = 0
+
+    def put(self, name: str, data: bytes, *, replaces: bool = False) -> bool:
+        self.is_working.wait()
+        is_stored = super().put(name, data, replaces=replaces)
+        if self.failures and "/log/" in name:
+            self.failures -= 1
+            raise BackupError("the response was lost")
+        return is_stored
+
+
+def faults_of(archive: Archive) -> list[str]:
+    return [fault.text for fault in verifying.verify(archive, archive.spans(), no_progress)]
+
+
+def test_a_time_restores_the_writes_before_it_and_none_after_it(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        revision, written_at = put(caller, "before"), time.time()
+        wait_for(lambda: board.status("").stored_at > written_at)
+        moment = time.time()
+        wait_restored(board, put(caller, "after"))
+
+    assert keys_at(archive, tmp_path / "state", Target(time=moment)).header.revision == revision
+
+
+def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller, tmp_path: Path) -> None:
+    place = Unreliable(tmp_path / "archive")
+    with backing_up(Archive(place), caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        place.is_working.clear()
+        place.failures = 1
+        revision = max(put(caller, f"hang/{number}") for number in range(20))
+        wait_for(lambda: board.contact.stamp.revision == revision)
+        stored_meanwhile = board.status("").stored_revision
+        place.is_working.set()
+        wait_restored(board, revision)
+
+    assert stored_meanwhile < revision
+    assert keys_at(Archive(place), tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert len(Archive(place).spans()) == 1
+
+
+def test_two_processes_share_one_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "one") as one:
+        wait_restored(one)
+        with backing_up(archive, caller.endpoints, tmp_path / "two") as two:
+            for number in range(5):
+                wait_restored(two, put(caller, f"shared/{number}"))
+        wait_restored(one, put(caller, "shared/last"))
+
+    assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert (len(archive.spans()), faults_of(archive)) == (1, [])
+
+
+def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board, before := put(caller, "gap"))
+    while not caller.call(paths.BACKUP_READ, after=board.span.end.index).is_compacted:
+        put(caller, "gap", "x" * (1 << 20))
+    caller.call(paths.COMPACT, revision=put(caller, "gap", "small"), physical=True)
+
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board, after := put(caller, "gap"))
+
+    assert "no longer had the entry" in archive.span(2).timeline.reason
+    assert keys_at(archive, tmp_path / "state").header.revision == after
+    assert keys_at(archive, tmp_path / "state", Target(revision=before)).header.revision == before
+    with pytest.raises(BackupError, match="does not contain this state; allowed: timeline 1"):
+        keys_at(archive, tmp_path / "state", Target(revision=before + 2))
+
+
+def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    options = {"base_every_s": 0.2, "verify_every_s": 0.1, "keep_s": 0.1}
+    lease = caller.call(paths.LEASE_GRANT, TTL=600).ID
+    with backing_up(archive, caller.endpoints, tmp_path / "work", **options) as board:
+        wait_restored(board, put(caller, "expiring", lease=lease))
+        wait_for(lambda: put(caller, "expiring", lease=lease) and archive.place.get(segment_name(1, 1)) is None)
+        wait_restored(board, revision := put(caller, "expiring"))
+    caller.call(paths.LEASE_REVOKE, ID=lease)
+
+    assert not board.has_mismatch
+    assert archive.first_kept() > (1, 1)
+    assert (keys_at(archive, tmp_path / "state").header.revision, faults_of(archive)) == (revision, [])
+
+
+def test_damage_is_reported_and_a_new_base_makes_the_latest_state_restorable(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work", verify_every_s=0.1) as board:
+        wait_restored(board)
+        wait_restored(board, put(caller, "damaged"))
+        name = segment_name(1, board.span.segment_count)
+        wait_restored(board, revision := put(caller, "later"))
+
+        archive.place.delete(name)
+
+        wait_problem(board, f"{name} is missing")
+        wait_for(lambda: board.base.number > 1)
+    assert keys_at(archive, tmp_path / "state").header.revision == revision
+
+
+@pytest.mark.long
+def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_request(
+    archive: Archive, tmp_path: Path
+) -> None:
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster, caller_at([cluster.endpoint("n1")]) as caller:
+        cluster.up()
+        with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+            wait_restored(board, put(caller, "precious"))
+            cluster.kill("n1")
+            shutil.rmtree(cluster.data_path("n1"))
+            cluster.start()
+            wait_problem(board, "it was created again")
+            refused = keys_at(archive, tmp_path / "state")
+
+            assert raftkv("--endpoints", caller.endpoints[0], "backup", "new-timeline", archive).code == 0
+
+            wait_restored(board)
+    assert [kv.key for kv in refused.kvs] == [b"precious"]
+    assert not keys_at(archive, tmp_path / "state").kvs
+    assert keys_at(archive, tmp_path / "state", timeline=1).kvs == refused.kvs
+
+
+@pytest.mark.long
+@needs("minio")
+@pytest.mark.usefixtures("minio")
+def test_an_encrypted_archive_in_minio_is_restored_and_verified(caller: Caller, tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("ab" * 32)
+    archive = Archive.at("s3://ties/a b/ü", str(tmp_path / "key"))
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        wait_restored(board, put(caller, "secret"))
+
+    assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert "is encrypted" in raftkv("backup", "status", archive).err
+    archive.place.delete(segment_name(1, 1))
+    archive.place.delete(last := segment_name(1, board.span.segment_count))
+    assert f"the object {last} is missing" in faults_of(archive)
+    archive.close()

@@ -1,0 +1,79 @@
+"""A backup process on a thread, commands in this process, and comparisons of states."""
+
+from __future__ import annotations
+
+import io
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from raftkv.backup import process
+from raftkv.backup.archive import Archive, no_progress
+from raftkv.backup.board import Board, Options
+from raftkv.backup.replay import LATEST, Target, restored
+from raftkv.backup.restore import span_for
+from raftkv.cli.main import run
+from raftkv.net.caller import Caller, Timeouts
+from raftkv.pb import paths, rpc_pb2
+from raftkv.state.auth import THE_NODE
+from tests.support import WAIT_S, wait_for
+
+FAST = Options(interval_s=0.05)
+EVERYTHING = rpc_pb2.RangeRequest(key=b"\0", range_end=b"\0")
+
+
+class Result(NamedTuple):
+    code: int
+    out: str
+    err: str
+
+
+def raftkv(*arguments: object) -> Result:
+    with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
+        code = run([str(one) for one in arguments])
+    return Result(code, out.getvalue(), err.getvalue())
+
+
+def caller_at(endpoints: Sequence[str]) -> Caller:
+    return Caller(endpoints, Timeouts(call_s=WAIT_S, dial_s=1.0))
+
+
+def put(caller: Caller, key: str, value: str = "v", lease: int = 0) -> int:
+    return caller.call(paths.PUT, key=key.encode(), value=value.encode(), lease=lease).header.revision
+
+
+@contextmanager
+def backing_up(archive: Archive, endpoints: Sequence[str], work: Path, **options: float) -> Iterator[Board]:
+    board = Board()
+    arguments = (archive, partial(caller_at, endpoints), work, replace(FAST, **options), board)
+    thread = threading.Thread(target=process.run, args=arguments)
+    thread.start()
+    try:
+        yield board
+    finally:
+        board.stopping.set()
+        thread.join()
+        archive.close()
+
+
+def wait_restored(board: Board, revision: int = 1) -> None:
+    try:
+        wait_for(
+            lambda: board.stopping.is_set() or board.status("").restored_revision >= revision, timeout_s=2 * WAIT_S
+        )
+    except TimeoutError:
+        raise AssertionError(f"revision {revision} was not restored: {board.status('')}") from None
+    assert board.bug is None, repr(board.bug)
+
+
+def wait_problem(board: Board, text: str) -> None:
+    wait_for(lambda: any(text in one for one in board.status("").problems), f"the problem {text!r}")
+
+
+def keys_at(archive: Archive, state: Path, target: Target = LATEST, timeline: int = 0) -> rpc_pb2.RangeResponse:
+    with restored(archive, span_for(archive.spans(), target, timeline), target, state, no_progress) as replay:
+        return replay.machine.range(EVERYTHING, THE_NODE)

@@ -1,0 +1,28 @@
+from __future__ import annotations
+
+import pytest
+
+from raftkv.diagnosis.doctor.summary import examine
+from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy
+
+CURRENT = {"archive": "/backups", "reported_at": NOW - 1, "stored_at": NOW - 2, "restored_at": NOW - 3}
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        ({}, []),
+        ({"problems": ["the disk is full"]}, ["the backup has a problem: the disk is full"]),
+        ({"restored_at": NOW - 3 * 3600}, ["no restore of the backup was proven for 3 hours"]),
+        (
+            {"reported_at": NOW - 600, "stored_at": NOW - 600, "problems": ["outdated"]},
+            ["the backup in /backups lacks the writes of the last 10 minutes"],
+        ),
+    ],
+    ids=["current", "problem", "unproven", "stopped"],
+)
+def test_doctor_judges_the_report_of_a_backup(status: dict[str, object], expected: list[str]) -> None:
+    reports = healthy()
+    reports["n2"].backups.add(**CURRENT | status)
+
+    assert [finding.what for finding in examine(cluster_of(reports))] == expected
