@@ -39,6 +39,7 @@ from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.cluster.second_site import RAFTKV, SecondSite
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths, rpc_pb2
+from raftkv.storage.data_dir import FORMAT_FILE
 
 TICK_S = 0.01
 WAITING_MAX = 2000
@@ -101,6 +102,8 @@ def fire(options: argparse.Namespace) -> dict[str, float]:
             wait_until(lambda: bool(load.acknowledged), TIMEOUTS.call_s)
             time.sleep(options.seconds + random.random())
             pids = [cluster.pid(name) for name in cluster.names]
+            if options.with_backup and site.backup is not None:
+                pids.insert(0, site.backup.pid)
             burnt_at = time.time()
             for pid in filter(None, pids):
                 os.kill(pid, signal.SIGKILL)
@@ -148,10 +151,18 @@ def take_over(options: argparse.Namespace) -> dict[str, Any]:
             revision = kv.put("last", "").revision
         site.start_backup()
         site.wait_until_restored(revision, deadline_s=3600)
+        with Caller([cluster.endpoint("n1")], TIMEOUTS) as caller:  # The first verification would take a processor.
+            while not any(one.verified_at for one in caller.call(paths.NODE_REPORT).backups):
+                time.sleep(0.2)
         cluster.kill("n1")
-        began = time.monotonic()
+        began = time.time()
         assert site.take_over()["restored_revision"] == revision
-        return {"keys": count, "megabytes": options.megabytes, "first_write_s": time.monotonic() - began}
+        return {
+            "keys": count,
+            "megabytes": options.megabytes,
+            "prepared_s": (site.directory / "new.raftkv" / FORMAT_FILE).stat().st_mtime - began,
+            "first_write_s": time.time() - began,
+        }
 
 
 def points(options: argparse.Namespace) -> dict[str, Any]:
@@ -279,6 +290,7 @@ def parse(arguments: list[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=2, help="load before a fire, outage, or round (default: 2)")
     parser.add_argument("--value-bytes", type=int, default=256, help="(default: 256)")
     parser.add_argument("--megabytes", type=int, default=1000, help="values before a take-over (default: 1000)")
+    parser.add_argument("--with-backup", action="store_true", help="a fire also kills the backup process")
     parser.add_argument("--earlier", default="", help="serve command of an earlier release, upgraded among the points")
     return parser.parse_args(arguments)
 

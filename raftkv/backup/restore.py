@@ -12,7 +12,7 @@ from raftkv.backup.replay import Target, restored
 from raftkv.backup.times import shown
 from raftkv.config import ServerConfig
 from raftkv.pb.backup_pb2 import Stamp
-from raftkv.server.startup.restoring import new_data_dir
+from raftkv.server.startup.restoring import NewDataDir, new_data_dir
 from raftkv.state.machine import StateMachine
 
 REVISION_STEP: Final = 10**12
@@ -32,6 +32,10 @@ class Fencing:
         highest = max((revision, *(span.stamp.revision for span in spans if isinstance(span, Span))))
         jumped = -(-(highest + REVISION_MARGIN) // REVISION_STEP) * REVISION_STEP
         return 0 if self.keeps_revision else jumped - revision
+
+    def make_cluster(self, new: NewDataDir, bump: int) -> int:
+        """Turn a state that was replayed and closed into that of a new cluster, and return the cluster's ID."""
+        return new.make_cluster(bump_revision=bump, ends_renewals=not self.keeps_leases, is_checked=True).cluster_id
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -69,7 +73,7 @@ def restore(
         with restored(archive, span, target, new.state_path, progress) as replay:
             reached, notes = replay.reached, notes_on(replay.machine)
         bump = fencing.bump(reached.revision, spans)
-        cluster_id = new.make_cluster(bump_revision=bump, ends_renewals=not fencing.keeps_leases).cluster_id
+        cluster_id = fencing.make_cluster(new, bump)
     if span is not spans[-1] and span.stamp.end < target.time and not (target.revision or timeline):
         notes.append(f"timeline {span.number} ends there, and no later timeline has a base for this restore")
     return Restored(

@@ -114,6 +114,8 @@ class StandbyKeeper:
         self._lock = ExitStack()
         self._damaged: tuple[int, Damage] | None = None
         """The ID of a base that cannot be restored, with the reason."""
+        self._released_timeline = 0
+        """The ID of the standby's timeline when the standby was last given up."""
 
     def step(self) -> None:
         try:
@@ -125,6 +127,8 @@ class StandbyKeeper:
             if (span := self._board.span) is not None:
                 self._update(self._standby, span)
         except Stopped:
+            if self._standby is not None and self._standby.note is not None:
+                self._released_timeline = self._standby.note.timeline.id
             self.close()
         except StorageError:
             self.close(saves=False)
@@ -146,6 +150,10 @@ class StandbyKeeper:
         note, base = standby.note, self._board.base_of(span)
         if note is not None and note.taken_to:
             raise BackupError(f"the take-over to {note.taken_to} was interrupted: repeat it")
+        if note is None and self._released_timeline == span.timeline.id:
+            # A new standby of the old cluster would only slow down the start of the new one.
+            raise BackupError("the standby was taken over: start this process again, with the new endpoints")
+        self._released_timeline = 0
         is_current = note is not None and note.timeline.id == span.timeline.id
         is_new = base is not None and not (is_current and note is not None and note.base >= base.number)
         has_failed = base is not None and self._damaged is not None and self._damaged[0] == base.id

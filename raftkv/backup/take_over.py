@@ -67,7 +67,7 @@ def take_over(
         bump = fencing.bump(note.stamp.revision, spans)
         with new_data_dir(config) as new:
             _link_or_copy(work.standby, new.state_path)
-            cluster_id = new.make_cluster(bump_revision=bump, ends_renewals=not fencing.keeps_leases).cluster_id
+            cluster_id = fencing.make_cluster(new, bump)
         standby.remove()
     revision, notes = note.stamp.revision + bump, list(note.notes)
     if why := _begin_timeline(archive, note, cluster_id, revision):

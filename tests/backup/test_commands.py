@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ from raftkv.backup.archive import Archive
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.key_ranges import prefix_end
-from tests.backup.world import Result, backing_up, keys_at, put, raftkv, wait_restored
+from raftkv.state.machine import StateMachine
+from tests.backup.world import EVERYTHING, Result, backing_up, put, raftkv, wait_restored
 from tests.support import wait_for
 
 
@@ -104,10 +106,30 @@ def test_a_take_over_without_the_archive_has_the_writes_in_the_spool(
     assert json.loads(result.out)["restored_revision"] == revision, result
 
 
+def test_a_take_over_is_repeated_after_a_failure(caller: Caller, archive: Archive, tmp_path: Path) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board, revision := put(caller, "k" * 1000))
+    take_over = ("backup", "take-over", archive, "--work-dir", tmp_path / "work", "--force", "--yes", "--prepare-only")
+    (tmp_path / "file").touch()
+
+    failed = at(caller, *take_over, "--data-dir", tmp_path / "file/new")
+    repeated = at(caller, *take_over, "--data-dir", tmp_path / "new")
+
+    assert (failed.code, repeated.code, archive.span(2).timeline.parent_revision) == (1, 0, revision), repeated
+    with closing(StateMachine.open(tmp_path / "new/state")) as machine:
+        assert machine.range(EVERYTHING).kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+
+
 @pytest.mark.long
 def test_an_embedded_member_is_backed_up_until_it_stops(archive: Archive, tmp_path: Path) -> None:
     with library.member(tmp_path / "member", backup=tmp_path / "archive", linger=0) as kv:
         wait_for(lambda: raftkv("backup", "status", archive).code == 0)
         kv.put("last", "write")
 
-    assert b"last" in [kv.key for kv in keys_at(archive, tmp_path / "state").kvs]
+    (tmp_path / "restored").mkdir(mode=0o700)
+    assert (
+        raftkv("backup", "restore", archive, "--data-dir", tmp_path / "restored/node", "--name", "raftkv@local").code
+        == 0
+    )
+    with library.member(tmp_path / "restored", linger=0) as kv:
+        assert [item.key for item in kv.range(prefix="last")] == [b"last"]

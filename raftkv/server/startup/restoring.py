@@ -88,14 +88,14 @@ class NewDataDir:
         self._config = config
         self.state_path = data_dir.state_path
 
-    def make_cluster(self, *, bump_revision: int, ends_renewals: bool = False) -> Identity:
+    def make_cluster(self, *, bump_revision: int, ends_renewals: bool = False, is_checked: bool = False) -> Identity:
         """See `make_new_cluster`."""
         config = self._config
         bootstrap = Bootstrap(
             cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
         )
         cluster_id = make_new_cluster(
-            self.state_path, bootstrap, bump_revision=bump_revision, ends_renewals=ends_renewals
+            self.state_path, bootstrap, bump_revision=bump_revision, ends_renewals=ends_renewals, is_checked=is_checked
         )
         identity = Identity(cluster_id, config.member_id, config.name)
         self._data_dir.change_owner(identity)

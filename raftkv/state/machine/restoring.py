@@ -89,17 +89,21 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Call
     return export.is_sealed
 
 
-def make_new_cluster(state: Path, bootstrap: Bootstrap, *, bump_revision: int = 0, ends_renewals: bool = False) -> int:
+def make_new_cluster(
+    state: Path, bootstrap: Bootstrap, *, bump_revision: int = 0, ends_renewals: bool = False, is_checked: bool = False
+) -> int:
     """Turn the state in a directory into the state of a new cluster, and sync it. Returns the ID of the new cluster.
 
     `bump_revision` is added to the store's revision, and everything before the new revision is compacted. If a client
     of the old cluster asks for a revision that it has seen there, it gets an error that the revision was compacted.
-    With `ends_renewals`, the leases cannot be renewed (`end_renewals`).
+    With `ends_renewals`, the leases cannot be renewed (`end_renewals`). `is_checked` saves the check of a state that
+    a state machine has just closed.
 
     Raises:
         CorruptionError, DataDirError, DiskFullError, StorageError
     """
-    store = Store(state, map_bytes=StoreLimits().map_bytes)
+    # The ID of a cluster with several members depends on the keys.
+    store = Store(state, map_bytes=StoreLimits().map_bytes, without_keys=is_checked and len(bootstrap.members) == 1)
     try:
         cluster_id = _new_cluster_id(store, bootstrap, bump_revision)
         table = MemberTable(tuple(bootstrap.members), bootstrap.removed)

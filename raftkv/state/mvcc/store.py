@@ -110,8 +110,10 @@ class Store:
     one record below the compact revision, and this record is no tombstone.
     """
 
-    def __init__(self, path: Path, *, map_bytes: int) -> None:
+    def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
         """Open or create the store. An existing store is checked and indexed first, which takes about 3 µs per record.
+
+        `without_keys` skips both, for a file that is known to be sound. No key may then be read or written.
 
         Raises:
             CorruptionError: the store is damaged (`checking`).
@@ -119,7 +121,7 @@ class Store:
         """
         self._path = path
         self._map_bytes = map_bytes
-        self._open()
+        self._open(without_keys)
         self.revision = 1
         self.compact_revision = NEVER_COMPACTED
         self.removed_through = (0, 0)
@@ -172,8 +174,9 @@ class Store:
         with self.environment.reader() as reader:
             self._load(reader.txn)
 
-    def _open(self) -> None:
-        memory = check_and_index(self._path / DATA_FILE, self._path, data_bytes=self._map_bytes // 2)
+    def _open(self, without_keys: bool = False) -> None:
+        data = self._path / DATA_FILE
+        memory = None if without_keys else check_and_index(data, self._path, data_bytes=self._map_bytes // 2)
         self.environment = Environment(self._path, map_bytes=self._map_bytes, memory=memory)
 
     # --- transactions -------------------------------------------------------------------------------------------------
