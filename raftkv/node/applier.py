@@ -218,7 +218,7 @@ class ApplyQueue:
             if self._applying is not None:
                 return True
             if self._machine.commit_due():
-                self._machine.commit()
+                self._machine.commit(is_routine=True)
             self._report_durable()
             if not is_open:
                 self._machine.close()

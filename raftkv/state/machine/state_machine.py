@@ -53,6 +53,8 @@ CREATING_DIRECTORY = "creating"
 """Subdirectory in which the first state is written. After a crash, the next start deletes it."""
 LARGE_ANSWER_BYTES = 64 * 1024
 """Reading a response of this size takes about 0.1 ms, and reading a megabyte about 2 ms."""
+INDEX_COMMIT_S = 60.0
+"""Interval at which an index in memory is committed, which lets it use its free pages again."""
 MOVE_FACTOR = 5
 """A slice of the index's move has this many times the records of a slice of compaction, so it overtakes the writes."""
 CHANGED_SESSIONS_MAX = 2_500
@@ -93,6 +95,7 @@ class StateMachine:
         """Number of records that were written to the database in the last call of `apply`."""
         self._application = Application(self._store, note_change=self._unflushed.note_change)
         self._clock = clock
+        self._index_commit_at = 0.0
         self.commit_durations = Durations()
         self.has_read_large = False
         """Whether the last range response was so large that the next read should not run on the event loop."""
@@ -476,15 +479,21 @@ class StateMachine:
     def _has_deferred(self) -> bool:
         return self.records.sessions.has_expired or bool(self._store.deferred_deletions)
 
-    def commit(self) -> None:
-        """Write all applied changes to disk, if there are any, and sync them.
+    def commit(self, *, is_routine: bool = False) -> None:
+        """Write all applied changes to disk, if there are any, and sync them. With `is_routine`, the state machine must
+        stay on this thread, and the index in memory is only committed once in `INDEX_COMMIT_S`.
 
         Raises:
             DiskFullError: nothing was written or lost, and the caller can try again when there is space.
             CorruptionError, StorageError
         """
-        if self._unflushed.is_empty:
-            return
+        if not self._unflushed.is_empty:
+            self._commit_changes()
+        if not is_routine or self._clock() >= self._index_commit_at:
+            self._index_commit_at = self._clock() + INDEX_COMMIT_S
+            self._store.commit_index()
+
+    def _commit_changes(self) -> None:
         began = self._clock()
         self._retry_when_full("commit", self._commit)
         self.commit_durations.add(self._clock() - began)
@@ -497,7 +506,7 @@ class StateMachine:
         records.write_changed(self._store, self.records)
         self._measure_use(self._store)
         with self.while_committing():
-            self._store.commit()
+            self._store.commit(with_index=False)
 
     def compact_due(self) -> bool:
         """Whether the database contains compacted records that can be removed now, or its index must move first."""

@@ -67,17 +67,18 @@ def check_and_index(path: Path, directory: Path, *, data_bytes: int) -> MemoryIn
     if not path.exists():
         return None
     memory: MemoryIndex | None = None
-    txn: lmdb.Transaction[bytes]
 
     def found(file: PageFile, short: list[Pair], long: list[Pair]) -> None:
-        nonlocal memory, txn
-        if memory is None:
-            memory = MemoryIndex(directory, data_bytes=max(data_bytes, file.used_bytes))
-            txn = building.enter_context(memory.env.begin(write=True))
-        memory.add(txn, short, long)
+        nonlocal memory
+        memory = memory or MemoryIndex(directory, data_bytes=max(data_bytes, file.used_bytes))
+        memory.add(short, long)
 
-    with lmdb_errors("build the index"), ExitStack() as building:
-        check_state(path, found)
+    with lmdb_errors("build the index"):
+        try:
+            check_state(path, found)
+        finally:
+            if memory is not None:
+                memory.commit()
     return memory
 
 

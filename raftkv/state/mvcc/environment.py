@@ -65,7 +65,7 @@ class Reader:
         self._environment = environment
         self.txn = txn
         self.index_txn = index_txn
-        """Shows the index at the same commit. It is `txn` itself if the index is in the data file."""
+        """Shows the index at the last `Store.commit_index`. It is `txn` itself if the index is in the data file."""
         self._open = True
 
     def close(self) -> None:
@@ -264,14 +264,12 @@ class Environment:
     @property
     def committed_bytes(self) -> int:
         """Size of the data file up to the highest page that any commit has used, including free pages."""
-        return _used_bytes(self._env)
+        return (self._env.info()["last_pgno"] + 1) * self.page_bytes
 
     @property
     def room_bytes(self) -> int:
-        """Size of the pages that can be added before a map is full."""
-        envs = [self._env] if self.memory is None else [self._env, self.memory.env]
-        room: int = min(env.info()["map_size"] - _used_bytes(env) for env in envs)
-        return room
+        """Size of the pages that can be added before the map is full."""
+        return self.map_bytes - self.committed_bytes
 
     def use(self, txn: lmdb.Transaction[bytes], index_txn: lmdb.Transaction[bytes]) -> Use:
         """Measure the databases that these transactions show."""
@@ -293,7 +291,7 @@ class Environment:
             self._set_map(GROWTH_FACTOR * self.map_bytes)
 
     def grow_if_half_full(self) -> bool:
-        """Enlarge the maps if one is half full and no read transaction is open. Never waits."""
+        """Enlarge the maps if that of the data file is half full and no read transaction is open. Never waits."""
         with self._readers_changed:
             if self._readers or GROWTH_FACTOR * self.room_bytes > self.map_bytes:
                 return False
@@ -358,11 +356,6 @@ class Environment:
 def _bytes_of(stat: Mapping[str, Any]) -> int:
     size: int = stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
     return size
-
-
-def _used_bytes(env: lmdb.Environment) -> int:
-    used: int = (env.info()["last_pgno"] + 1) * env.stat()["psize"]
-    return used
 
 
 def _open(path: Path, map_bytes: int) -> lmdb.Environment:

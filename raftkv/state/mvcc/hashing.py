@@ -76,6 +76,7 @@ def hash_now(store: Store, revision: int) -> StateHash:
 def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
     """Return a function that hashes the state, which must be committed. Call it exactly once, on any thread."""
     assert not store.dirty, "the counters are ahead of what is committed"
+    store.commit_index()
     databases, compact_revision, reader = _databases_of(store), store.compact_revision, store.reader()
 
     def run() -> StateHash:

@@ -19,6 +19,7 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
     Raises:
         ResourceExhausted: too many snapshots or hashes of the state are in progress.
     """
+    store.commit_index()
     revisions, versions, reader = store.environment.revisions, store.environment.index, store.reader()
 
     def run() -> float:

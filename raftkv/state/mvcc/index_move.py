@@ -35,7 +35,6 @@ class IndexMove:
 
     def __init__(self, environment: Environment) -> None:
         self.memory = MemoryIndex(environment.path, data_bytes=environment.map_bytes // 2)
-        self.txn = self.memory.env.begin(write=True)
         self.set_hash = self.order_hash = 0
         self._next = b"\0"
         self._count = 0
@@ -52,7 +51,7 @@ class IndexMove:
             found.append(record)
             size += len(record[1])
         short, long, set_hash = entries_of(found)
-        self.order_hash += self.memory.add(self.txn, short, long)
+        self.order_hash += self.memory.add(short, long)
         self.set_hash += set_hash
         before, self._count = self._count, self._count + len(found)
         if self._count >= REPORT_RECORDS and (not has_more or before // REPORT_RECORDS < self._count // REPORT_RECORDS):

@@ -25,7 +25,9 @@ from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
 
 MAP_FACTOR: Final = 8
-"""The map is this many times as large as the data. An index of empty values is three times as large as they are."""
+"""The map is this many times as large as the data. The index of empty values is three times as large as they are, and
+its free pages can double this, so the map of the data file is full first.
+"""
 _NAMES: Final = ("index", "index-lock")
 
 _parse = KeyValue.FromString
@@ -62,6 +64,7 @@ class MemoryIndex:
 
     def __init__(self, directory: Path, *, data_bytes: int) -> None:
         """Create an empty index for a data file of up to `data_bytes`. Nothing remains in `directory`."""
+        self._txn: lmdb.Transaction[bytes] | None = None
         with (
             disk_errors(f"cannot create the index in {directory}"),
             _nameless_files(directory) as path,
@@ -83,13 +86,39 @@ class MemoryIndex:
             self.long_index = self.env.open_db(b"long_index", dupsort=True)
             self.long_order = self.env.open_db(b"long_order")
 
+    @property
+    def txn(self) -> lmdb.Transaction[bytes]:
+        """The write transaction, which is begun on the calling thread if none is open."""
+        if self._txn is None:
+            self._txn = self.env.begin(write=True)
+        return self._txn
+
+    def commit(self) -> None:
+        """End the write transaction, so that readers see its changes, and its free pages can be used again.
+
+        The next transaction has to copy each page that it changes, so the index should be committed rarely.
+        """
+        txn, self._txn = self._txn, None
+        if txn is not None:
+            txn.commit()
+            # LMDB keeps the pages of the commit before the last. Another commit frees them: a third of the memory.
+            with self.env.begin(write=True) as txn:
+                txn.put(b"-", b"")
+
+    def abort(self) -> None:
+        txn, self._txn = self._txn, None
+        if txn is not None:
+            txn.abort()
+
     def grow_for(self, data_bytes: int) -> None:
-        """Make the map large enough for a data file of this size. No transaction may be open."""
+        """Make the map large enough for a data file of this size. No reader may be open, and no cursor in use."""
         if MAP_FACTOR * data_bytes > self.env.info()["map_size"]:
+            self.commit()
             self.env.set_mapsize(MAP_FACTOR * data_bytes)
 
-    def add(self, txn: lmdb.Transaction[bytes], short: list[Pair], long: list[Pair]) -> int:
+    def add(self, short: list[Pair], long: list[Pair]) -> int:
         """Add the results of `entries_of`. Returns the change of the set hash of `long_order`."""
+        txn = self.txn
         with txn.cursor(self.index) as cursor:
             cursor.putmulti(short)
         if not long:

@@ -205,7 +205,7 @@ class Store:
         self._put_value = self.revisions_cursor.put
         self._get_value = self.revisions_cursor.get
         memory = self.environment.memory
-        self._begin_index(txn if memory is None else memory.env.begin(write=True))
+        self._begin_index(txn if memory is None else memory.txn)
 
     def _begin_index(self, index_txn: lmdb.Transaction[bytes]) -> None:
         self.index_txn = index_txn
@@ -237,8 +237,9 @@ class Store:
         self._begin_long_keys()
         self._are_long_keys_committed = False
 
-    def commit(self) -> None:
-        """Write all changes since the last commit to disk, and sync them.
+    def commit(self, *, with_index: bool = True) -> None:
+        """Write all changes since the last commit to disk, and sync them. Without `with_index`, the caller must call
+        `commit_index` before another thread uses the index.
 
         Raises:
             lmdb.MapFullError: the transaction is lost. The caller must call `abort` and `environment.grow`, and apply
@@ -261,12 +262,21 @@ class Store:
             txn.put(COUNTERS_KEY, seal(COUNTERS_KEY, counters), db=self.environment.meta)
             if self.has_memory_index:
                 txn.put(SWEPT_KEY, seal(SWEPT_KEY, REVISION.pack(*self.swept_through)), db=self.environment.meta)
-                self.index_txn.commit()
             txn.commit()
         self._txn = None
         self.dirty = False
         self._are_long_keys_committed = True
         self.environment.clear_stale_readers()
+        if with_index:
+            self.commit_index()
+
+    def commit_index(self) -> None:
+        """Commit an index in memory, between two writes. A crash or `abort` builds it again, so any moment will do."""
+        if (memory := self.environment.memory) is not None:
+            with lmdb_errors("commit the index"):
+                memory.commit()
+            if self._txn is not None:
+                self._begin_index(memory.txn)
 
     def abort(self) -> None:
         """Undo all changes since the last commit, including the counters and `enable_long_keys`. An index in
@@ -300,10 +310,11 @@ class Store:
     def _abort_transactions(self) -> None:
         if self._txn is not None:
             self._txn.abort()
-            self.index_txn.abort()
             self._txn = None
+        if self.environment.memory is not None:
+            self.environment.memory.abort()
         if self._move is not None:
-            self._move.txn.abort()
+            self._move.memory.abort()
             self._move = None
 
     def reopen(self) -> None:
@@ -364,7 +375,7 @@ class Store:
             raise CorruptionError(f"{self._path} is damaged: the values are not those that the index names")
         environment.empty_stored_index(txn)
         environment.memory, self._set_hash, self._move = move.memory, move.set_hash, None
-        self._begin_index(move.txn)
+        self._begin_index(move.memory.txn)
         self.dirty = True
         return False
 
