@@ -302,10 +302,10 @@ def held_commit(machine: StateMachine, begin: Callable[[], None]) -> Iterator[No
     store, began, may_end = machine._store, threading.Event(), threading.Event()
     original = store.commit
 
-    def slow() -> None:
+    def slow(**options: bool) -> None:
         began.set()
         assert may_end.wait(TIMEOUT_S)
-        original()
+        original(**options)
 
     store.commit = slow  # type: ignore[method-assign]
     begin()

@@ -17,9 +17,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-RECORDS_PER_RECORD = 1.7
-"""Compacted records to check for each new record. The sweep counts a third of a record for each, so with 4/3 the removal
-would never catch up. A higher value removes them earlier, but leaves less time for requests meanwhile.
+RECORDS_PER_RECORD = 1.5
+"""Compacted records to check for each new record. The parts of a round count up to 4/3 for a record, so with this value
+the removal might never catch up. A higher value removes them earlier, but leaves less time for requests meanwhile.
 """
 
 RECORDS_PER_JOB = 2

@@ -37,7 +37,7 @@ uncommitted ones.
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened
     leases          leases and their keys        offline_summary a summary of a file that no process has open
     memory_index    the index in memory          index_move      moves it there from an older data file
-    obsolete        values to delete, in order   lmdb_library    LMDB's options and errors
+    lmdb_library    LMDB's options and errors    compaction_round  the work that remains of a round
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB
     history_share   estimates the share of old versions

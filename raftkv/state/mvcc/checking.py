@@ -18,11 +18,9 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 from zlib import crc32
 
-import lmdb
 from google.protobuf.message import DecodeError
 
 from raftkv.errors import DataDirError

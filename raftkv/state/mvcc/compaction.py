@@ -1,19 +1,20 @@
 """Physical compaction: deletes old records in small slices, after no read can see them any more.
 
-    revisions   a₁ b₁ c₁ │ c₂ a₂ c₃ b₂ │ a₃ …        the walk finds     c₁ a₁ c₂ b₁
-                 swept ──┘    compact ─┘             the sweep deletes  a₁ b₁ c₁ c₂
+    revisions   a₁ b₁ c₁ │ c₂ a₂ c₃ b₂ │ a₃ …        the walk reads       c₂ a₂ c₃ b₂
+                 swept ──┘    compact ─┘             the pruning removes  a₁ b₁ c₁ c₂   from the index, by key
+                                                     the sweep deletes    a₁ b₁ c₁ c₂   from the data file, by revision
 
-A round has two parts. The *walk* reads the records in the order of their revisions, from where the last round ended up
-to the compact revision. For each, it removes the previous version of the key from the index, and a tombstone also
-removes itself. The *sweep* then deletes the values of these versions in the order of their own revisions, so that a
-page of the data file is written once, and not once for each value on it. The duration depends on the number of writes
-since the previous compaction, not on the number of keys.
+A round has three parts. The *walk* reads the records from where the last round ended up to the compact revision, and
+notes their keys. The *pruning* removes the older versions of these keys from the index, and their tombstones. The
+*sweep* deletes the values of these versions. Each part follows the order of its database, so that it visits a page
+once, and not once for each record on it. The duration depends on the number of writes since the previous compaction,
+not on the number of keys.
 
 Changes at the compact revision itself stay until the next compaction, because a watch can still begin there.
 
-After a restart, the index has all values again that the sweep had not reached, and the round is repeated. The sweep
+After a restart, the index again has all values that the sweep had not reached, and the round is repeated. The sweep
 deletes a tombstone after the versions before it, so no deleted key returns. An index in the data file must match the
-values at each commit, so its rounds have a single slice.
+values at each commit, so it gets a whole, short round in each slice.
 
 Nodes make different progress, but this does not affect the results of reads and hashes.
 `raftkv.state.machine.compaction_pace` decides when the next slice is removed.
@@ -21,21 +22,22 @@ Nodes make different progress, but this does not affect the results of reads and
 
 from __future__ import annotations
 
+import sys
+from itertools import chain
 from typing import Final
 from zlib import crc32
 
-from raftkv.state.mvcc.obsolete import OBSOLETE
+from raftkv.state.mvcc.compaction_round import OBSOLETE, Round
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, SUB_MAX, VERSION_COUNT, user_key_of
 from raftkv.state.mvcc.store import Store
 
 SLICE_BYTES: Final = 1 << 20
 """A slice also ends when its values reach this size, because a single value can be as large as a request."""
-ROUND_BYTES: Final = 128 << 20
-"""The sweep begins after the walk has read this much, which limits the memory for a round to about 50 MB."""
-RECORD_BYTES: Final = 128
-"""Size that a record counts towards `ROUND_BYTES`, in addition to its value."""
-SWEEP_FACTOR: Final = 3
-"""A slice of the sweep has this many times the records of a slice of the walk, and takes about as long."""
+ROUND_RECORDS: Final = 500_000
+"""The walk ends after this many records, which limits the memory for a round to about 100 MB."""
+RECORD_BYTES: Final = 1024
+"""Values of this total size count as another record, so that the space of large values is freed sooner."""
+PARTS: Final = 3
 
 _TOMBSTONE: Final = bytes(8)
 _pack_obsolete = OBSOLETE.pack
@@ -43,11 +45,12 @@ _pack_obsolete = OBSOLETE.pack
 
 def is_due(store: Store) -> bool:
     """Return whether there are compacted records that can be removed now."""
-    return store.is_sweeping or store.removable_revision > max(0, store.swept_revision)
+    return store.round is not None or store.removable_revision > max(0, store.swept_revision)
 
 
 def compact_some(store: Store, *, records: int) -> bool:
-    """Check up to `records` records, and remove those that no read can see. Returns False if none are left.
+    """Do the work for about `records` records, which is one part of a round for three times as many. Returns False if
+    no work is left.
 
     Raises:
         lmdb.MapFullError
@@ -55,19 +58,26 @@ def compact_some(store: Store, *, records: int) -> bool:
     if not is_due(store):
         return False
     assert not store.is_moving_index, "the move of the index would miss the removals"
+    store.begin()
     store.dirty = True
-    if store.is_sweeping:
-        store.sweep(SWEEP_FACTOR * records)
+    work = store.round = store.round or Round()
+    if not store.has_memory_index:
+        _walk(store, work, records)
+        work.end_walk()
+        _prune(store, work, sys.maxsize)
+        _sweep(store, work, sys.maxsize)
+    elif work.keys is None:
+        if _walk(store, work, PARTS * records) or work.weight >= ROUND_RECORDS:
+            work.end_walk()
+    elif work.last_revisions:
+        _prune(store, work, PARTS * records)
     else:
-        is_complete = _walk(store, records)
-        if is_complete or not store.has_memory_index or store.obsolete.walked_bytes >= ROUND_BYTES:
-            store.sweep(SWEEP_FACTOR * records)
+        _sweep(store, work, PARTS * records)
     return is_due(store)
 
 
-def _walk(store: Store, records: int) -> bool:
-    """Walk the next records. Returns whether these were the last ones."""
-    store.begin()
+def _walk(store: Store, work: Round, records: int) -> bool:
+    """Note the keys of the next records. Returns whether these were the last ones."""
     cursor = store.revisions_cursor
     main, sub = store.walked_through
     if 0 < store.kept_at < store.compact_revision:
@@ -75,46 +85,60 @@ def _walk(store: Store, records: int) -> bool:
     else:
         start = REVISION.pack(main, sub + 1) if sub < SUB_MAX else REVISION.pack(main + 1, 0)
     last = end = REVISION.pack(store.removable_revision, SUB_MAX)
-    found: list[tuple[bytes, bytes]] = []
+    written: list[tuple[bytes, bytes]] = []
     size = 0
     for revision, stored in cursor if cursor.set_range(start) else ():
         if revision > end:
             break
-        found.append((revision, user_key_of(stored)))
+        written.append((user_key_of(stored), revision))
         size += len(stored)
-        if len(found) == records or size >= SLICE_BYTES:
+        if len(written) == records or size >= SLICE_BYTES:
             last = revision
             break
-    store.obsolete.add(_remove_superseded(store, found))
-    store.obsolete.walked_bytes += size + RECORD_BYTES * len(found)
+    work.add_keys(written)
+    work.weight += len(written) + size // RECORD_BYTES
     main, sub = store.walked_through = REVISION.unpack(last)
     store.removed_through = max(store.removed_through, (main, sub))
     store.kept_at = main if main == store.compact_revision else 0
     return last == end
 
 
-def _remove_superseded(store: Store, records: list[tuple[bytes, bytes]]) -> list[bytes]:
-    """For each record, given as (revision, key), remove the previous version from the index, and also the record itself
-    if it is a tombstone. Versions at or after the compact revision stay. Returns the values to delete.
+def _prune(store: Store, work: Round, records: int) -> None:
+    """For the next keys, remove the versions that precede the last one of the walk from the index. If that one is a
+    tombstone, remove it, too. Versions at or after the compact revision stay.
     """
+    assert work.keys is not None, "the walk has not ended"
     kept = REVISION.pack(store.compact_revision, 0)
-    short = store.index
+    short, last_revisions = store.index, work.last_revisions
     obsolete: list[bytes] = []
-    for revision, key in records:
+    unfinished, work.unfinished = work.unfinished, []
+    for visited, key in enumerate(chain(unfinished, work.keys), start=1):
         index, place = (short, key) if len(key) <= KEY_BYTES_MAX else store.place_of(key)
-        # Earlier records have left at most one older version, and deleting it moves LMDB's cursor to the next one.
-        packed = index.first_version(place)
+        last, packed = last_revisions[key], index.first_version(place)
         assert packed is not None, f"{key!r} is not in the index"
-        if packed >= kept:
-            continue
-        if packed < revision:
+        while packed < last and packed < kept:
+            if len(obsolete) >= records:
+                work.unfinished = [key]
+                work.add_values(obsolete)
+                return
             obsolete.append(_pack_obsolete(packed, crc32(place + packed, index.salt)))
-            index.delete()
+            index.delete()  # This moves LMDB's cursor to the next version.
             packed = index.found_version()
-        assert packed.startswith(revision), f"{key!r}: {packed!r} stands where {revision!r} should"
-        if packed[VERSION_COUNT] == _TOMBSTONE and revision < kept:
+        assert packed.startswith(last) or kept <= packed < last, f"{key!r}: {packed!r} stands where {last!r} should"
+        if packed[VERSION_COUNT] == _TOMBSTONE and packed < kept:
             obsolete.append(_pack_obsolete(packed, crc32(place + packed, index.salt)))
             index.delete()
             if index is not short and not index.seek(place):
                 store.leave(key)
-    return obsolete
+        del last_revisions[key]
+        if visited >= records:
+            break
+    work.add_values(obsolete)
+
+
+def _sweep(store: Store, work: Round, records: int) -> None:
+    """Delete the next values from the data file, and end the round after the last one."""
+    if values := work.take_values(records):
+        store.delete_values(values)
+    if not work.has_values:
+        store.round, store.swept_through = None, store.walked_through

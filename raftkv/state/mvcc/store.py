@@ -21,6 +21,7 @@ from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
 from raftkv.state.mvcc.checking import check_and_index
+from raftkv.state.mvcc.compaction_round import OBSOLETE, Round
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.environment import DATA_FILE, Environment, Reader
@@ -29,7 +30,6 @@ from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.leases import Leases
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex, digest_of
-from raftkv.state.mvcc.obsolete import OBSOLETE, ObsoleteValues
 from raftkv.state.mvcc.schema import (
     COUNTERS,
     COUNTERS_KEY,
@@ -54,8 +54,8 @@ DELETIONS_AT_A_TIME = 1000
 DEFERRED_KEYS_MIN = 2_000
 """A deletion of at least this many keys takes effect at once, but its tombstones are written later, in slices."""
 
-REVISIONS_PER_PAGE = 8
-"""Values whose revisions are this close count as being on one page."""
+VALUES_PER_PAGE = 8
+"""Estimated number of values on a page of the data file."""
 
 _key_of = itemgetter(0)
 _pack_revision = REVISION.pack
@@ -106,7 +106,7 @@ class Store:
     the same new revision. A write without changes gets no revision. A read within a write sees the changes so far.
 
     Invariants: `compact_revision` is never above `revision`. Records at or above the compact revision are never
-    removed. In the part of the history that compaction has processed (up to `walked_through`), each key has at most
+    removed. In the part of the history that compaction has processed (up to `swept_through`), each key has at most
     one record below the compact revision, and this record is no tombstone.
     """
 
@@ -128,9 +128,8 @@ class Store:
         """Compaction might have removed records up to this revision and change number (main, sub)."""
         self.walked_through = self.swept_through = (0, 0)
         """Positions that the walk and the last complete round of compaction have reached."""
-        self.obsolete = ObsoleteValues()
-        """The values that the walk has removed from the index, and that the sweep must delete."""
-        self.is_sweeping = False
+        self.round: Round | None = None
+        """The round of compaction that is in progress."""
         self.kept_at = 0
         """The compact revision at which the last removal of old records ended; 0 if the removal has not reached the
         compact revision yet. The records at this revision were kept, and can be removed after the next compaction.
@@ -280,7 +279,7 @@ class Store:
 
     def abort(self) -> None:
         """Undo all changes since the last commit, including the counters and `enable_long_keys`. An index in
-        memory is built again, because it lacks the values in `obsolete`.
+        memory is built again, because its commits are not those of the data file.
         """
         self._takes_long_keys = False
         self._abort_transactions()
@@ -337,7 +336,7 @@ class Store:
         self.walked_through = self.swept_through = (
             self.removed_through if swept is None else REVISION.unpack(unseal(SWEPT_KEY, swept, self._path))
         )
-        self.obsolete, self.is_sweeping = ObsoleteValues(), False
+        self.round = None
         self.kept_at = self.walked_through[0]  # An estimate, because `kept_at` is not stored.
         self._set_hash = counters[4]
         self._leases.load(counters[5], counters[6])
@@ -640,29 +639,19 @@ class Store:
         if not self.has_memory_index:
             self._set_hash += change
 
-    def sweep(self, count: int) -> None:
-        """Delete the `count` oldest values of `obsolete` from the data file. The last one ends a round of compaction."""
-        values = self.obsolete.take(count)
-        delete, revisions = self.txn.delete, self.environment.revisions
-        pages = 0
-        page_end = b""
-        for revision, entry_hash in map(OBSOLETE.unpack, values):
-            is_gone = delete(revision, b"", revisions)
-            assert is_gone, f"revision {REVISION.unpack(revision)} has no value"
-            self._set_hash -= entry_hash
-            if revision >= page_end:
-                main, sub = REVISION.unpack(revision)
-                pages += 1
-                page_end = (
-                    _pack_revision(main, sub + REVISIONS_PER_PAGE)
-                    if sub
-                    else _pack_revision(main + REVISIONS_PER_PAGE, 0)
-                )
-        self.pages_swept += pages if self.has_memory_index else 2 * len(values)
-        self.operation_counts.compacted += len(values)
-        self.is_sweeping = bool(self.obsolete)
-        if not self.is_sweeping:
-            self.swept_through, self.obsolete.walked_bytes = self.walked_through, 0
+    def delete_values(self, obsolete: Sequence[bytes]) -> None:
+        """Delete the values of versions that were removed from the index, given as `OBSOLETE` in ascending order.
+
+        Only `compaction` may call this, after it has checked that no read needs these versions.
+        """
+        revisions, hashes = zip(*map(OBSOLETE.unpack, obsolete), strict=True)
+        are_gone = all(map(self.txn.delete, revisions, repeat(b""), repeat(self.environment.revisions)))
+        assert are_gone, f"a version from {REVISION.unpack(revisions[0])} on has no value"
+        self._set_hash -= sum(hashes)
+        count, span = len(revisions), REVISION.unpack(revisions[-1])[0] - REVISION.unpack(revisions[0])[0]
+        pages = min(count, 1 + max(count, span) // VALUES_PER_PAGE)
+        self.pages_swept += pages if self.has_memory_index else pages + count
+        self.operation_counts.compacted += count
 
     def in_steps(self, writing: Generator[object, None, T]) -> Generator[None, None, T]:
         """Run `writing` one step at a time. Between two steps, reads of single keys see the state before the write."""

@@ -15,7 +15,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.corruption import Damaged, Hash, suspects
-from raftkv.state.mvcc.obsolete import OBSOLETE
+from raftkv.state.mvcc.compaction_round import OBSOLETE
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
 from tests.server.beside_etcd import put_op, range_op
@@ -317,8 +317,7 @@ def falsify_last_write(state: Path, key: bytes, value: bytes) -> None:
     main, sub, *_ = VERSION.unpack(packed)
     assert (main, sub) == (store.revision, 0)
     store.index_cursor.delete()
-    store.obsolete.add([OBSOLETE.pack(packed, zlib.crc32(key + packed))])
-    store.sweep(1)
+    store.delete_values([OBSOLETE.pack(packed, zlib.crc32(key + packed))])
     store.revision = main - 1
     store.put(key, value, 0)
     store.end_write()

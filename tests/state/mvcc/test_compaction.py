@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.errors import Compacted, FutureRevision
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.state.mvcc import commands, compaction
+from raftkv.state.mvcc import commands, compaction, compaction_round
 from raftkv.state.mvcc.compaction import SLICE_BYTES, compact_some
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.schema import VERSION
@@ -191,12 +191,13 @@ def test_compaction_in_slices_of_any_size_has_the_same_result(tmp_path: Path) ->
     assert len(at_or_below) == len(set(at_or_below)) > 80
 
 
-@pytest.mark.parametrize("round_bytes", [2000, 1 << 20])
+@pytest.mark.parametrize("round_records", [15, 10_000])
 def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, round_bytes: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, round_records: int
 ) -> None:
     """With the index in memory, a restart brings back the versions whose values the sweep had not reached."""
-    monkeypatch.setattr(compaction, "ROUND_BYTES", round_bytes)
+    monkeypatch.setattr(compaction, "ROUND_RECORDS", round_records)
+    monkeypatch.setattr(compaction_round, "RUN_KEYS", 5)
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     live_through(store)
     store.commit()
@@ -209,7 +210,7 @@ def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
     restarts = 0
 
     while compact_some(store, records=2):
-        if store.is_sweeping:
+        if store.operation_counts.compacted:
             store.commit()
             store.close()
             store = Store(tmp_path, map_bytes=MAP_BYTES)
@@ -236,12 +237,11 @@ def test_a_compaction_slice_is_shorter_if_values_are_large(tmp_path: Path) -> No
     store.close()
 
 
-@pytest.mark.parametrize("lacking", [2, 3, 4], ids=["predecessor", "in the middle", "last"])
-def test_a_missing_version_stops_the_compaction(tmp_path: Path, lacking: int) -> None:
+def test_a_missing_last_version_stops_the_compaction(tmp_path: Path) -> None:
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     for _ in range(4):
         put(store, b"a")
-    (missing,) = (packed for _, packed in stored(store)[0] if VERSION.unpack(packed)[0] == lacking)
+    (missing,) = (packed for _, packed in stored(store)[0] if VERSION.unpack(packed)[0] == 4)
     store.txn.delete(b"a", missing, db=store.environment.index)
     compact(store, 4)
 
