@@ -31,6 +31,7 @@ RELEASES: Final = (
     Release("15439ec90da1714a03a89eb170bd6960e55f184f", cluster_version=1),
     Release("efda7436c3ad92bbd8af8768611e31e44be4c0a9", cluster_version=4),
     Release("55c204a5bf6c3350aa5b1de561181624b0580cd3", cluster_version=6),
+    Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7),
 )
 """Oldest first. To test a new release, add a line."""
 
