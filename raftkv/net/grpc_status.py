@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.errors import Code, Outcome
+from raftkv.errors import TOO_MANY_REQUESTS, Code, Outcome
 from raftkv.net.grpc_messages import OUTCOME_KEY, is_grpc, status_of
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.hpack import Fields, encode
@@ -66,6 +66,11 @@ class End:
     message: str = ""
     declared: str = ""
     was_refused: bool = False
+
+    def __post_init__(self) -> None:
+        # etcd's server sends this refusal without a code, and its Go client restores the code from the text.
+        if self.code is Code.UNKNOWN and self.message == TOO_MANY_REQUESTS:
+            object.__setattr__(self, "code", Code.RESOURCE_EXHAUSTED)
 
     @property
     def outcome(self) -> Outcome:

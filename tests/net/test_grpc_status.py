@@ -73,6 +73,8 @@ def test_an_unreadable_grpc_status_is_an_unknown_error(unreadable: str) -> None:
     [
         (End(Code.NOT_FOUND, "etcdserver: requested lease not found"), Outcome.NOT_APPLIED),
         (End(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests"), Outcome.NOT_APPLIED),
+        (End(Code.UNKNOWN, "etcdserver: too many requests"), Outcome.NOT_APPLIED),
+        (End(Code.UNKNOWN, "etcdserver: request timed out"), Outcome.UNKNOWN),
         (End(Code.UNAVAILABLE, declared="not-applied"), Outcome.NOT_APPLIED),
         (End(Code.UNAVAILABLE, was_refused=True), Outcome.NOT_APPLIED),
         (End(Code.FAILED_PRECONDITION, declared="unknown"), Outcome.UNKNOWN),
