@@ -15,7 +15,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 
 ROUND_TRIPS_A_TIMEOUT: Final = 10
-"""As in etcd, an election timeout should last this many round trips, or a late packet can start an election."""
+"""As in etcd, a fixed election timeout should last this many round trips, or a late packet can start an election."""
 ROUND_TRIP_MIN_S: Final = 0.001
 """Round trips shorter than this are never a problem."""
 NOSPACE_ENDS_AT: Final = 0.9
@@ -166,7 +166,9 @@ def _timeouts(cluster: Cluster) -> Iterator[Finding]:
         ((link.round_trip, report.name, cluster.name_of(link.member)) for report in reports for link in report.links),
         default=(0.0, "", ""),
     )
-    timeout_s = min((one.settings.election_timeout for one in reports if one.settings.election_timeout), default=0.0)
+    # Only releases without pacing have a fixed timeout. The others adapt it to the round trip.
+    fixed_s = [one.settings.election_timeout for one in reports if not one.HasField("pacing")]
+    timeout_s = min(filter(None, fixed_s), default=0.0)
     wanted_s = ROUND_TRIPS_A_TIMEOUT * slowest[0]
     if slowest[0] > ROUND_TRIP_MIN_S and 0 < timeout_s < wanted_s:
         yield Finding(

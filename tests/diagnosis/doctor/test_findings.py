@@ -458,3 +458,12 @@ def test_doctor_suggests_to_disarm_an_alarm_that_a_client_has_raised() -> None:
     alarm(rpc_pb2.NOSPACE)(reports)
 
     assert [mend for _, mend in alarm_advice(cluster_of(reports))] == ["raftkv alarm disarm"]
+
+
+def test_distant_members_that_adapt_their_timeouts_are_no_problem() -> None:
+    reports = healthy()
+    far_apart(reports)
+    for report in reports.values():
+        report.pacing.CopyFrom(report_pb2.Pacing())
+
+    assert not examine(cluster_of(reports))
