@@ -116,10 +116,11 @@ class Leader:
         running = self.replication.active_nodes(state) - state.stopped
         return None if has_quorum(state.membership, running) else self._continue_with(state, running)
 
-    def message_progressed(self, node: NodeId) -> None:
-        """A follower that is sending or receiving a large message counts as responding, and as not stalled."""
+    def message_progressed(self, state: State, node: NodeId) -> None:
+        """A follower that is sending or receiving a large message counts as responding, and a voter as not stalled."""
         self.replication.record_contact(node)
-        self._stalled_ticks = 0
+        if node in state.membership.voters:
+            self._stalled_ticks = 0
 
     def _continue_with(self, state: State, nodes: set[NodeId]) -> Transition | None:
         """Start an election to continue with the half of the voters in `nodes`, if the tie-breaker can decide for it.

@@ -211,7 +211,7 @@ class Raft:
         """
         state, role = self._state, self._roles.role
         if isinstance(role, Leader):
-            role.message_progressed(node)
+            role.message_progressed(state, node)
         elif node == state.leader and not state.leader_gone:
             state.record_leader_contact()
 

@@ -102,6 +102,18 @@ def test_a_leader_continues_without_a_follower_whose_disk_hangs() -> None:
     assert group[1].membership == voters(1, learners=[2])
 
 
+def test_a_transfer_to_a_node_without_a_vote_does_not_hide_a_hanging_disk() -> None:
+    group = pair()
+    group.nodes[2].hold_saves = True
+    group.propose(1, "a")
+
+    for _ in range(TIMEOUTS_TICKS):
+        group[1].message_progressed(3)
+        group.tick()
+
+    assert group.nodes[1].commands() == ["a"]
+
+
 def test_nobody_leads_if_the_record_cannot_be_reached() -> None:
     group = pair().crash(1)
     group.record_reachable_by.clear()
