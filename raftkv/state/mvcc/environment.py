@@ -186,6 +186,13 @@ class Environment:
         for database in (self._index,) if long is None else (self._index, long.index, long.order):
             txn.drop(database, delete=False)
 
+    def discard_memory(self) -> None:
+        """Give up the index in memory, and free it unless a reader uses it. Even ended transactions would keep it."""
+        with self._readers_changed:
+            memory, self.memory = self.memory, None
+            if memory is not None and not self._readers:
+                memory.env.close()
+
     def _open_long_keys(self, txn: lmdb.Transaction[bytes] | None = None) -> LongKeyDatabases:
         """Open the databases for long keys. If they are missing, create them in `txn`, or raise lmdb.NotFoundError."""
         create = txn is not None

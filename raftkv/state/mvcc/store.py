@@ -17,7 +17,15 @@ from zlib import crc32
 
 import lmdb
 
-from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
+from raftkv.errors import (
+    COMPACTED,
+    FUTURE_REVISION,
+    Compacted,
+    CorruptionError,
+    DiskFullError,
+    FutureRevision,
+    StorageError,
+)
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
 from raftkv.state.mvcc.checking import check_and_index
@@ -287,9 +295,13 @@ class Store:
             self.environment.forget_long_keys()
             self._are_long_keys_committed = True
         if self.has_memory_index:
-            self.environment.memory = None  # Free its memory first.
+            self.environment.discard_memory()
             data_bytes = self.environment.map_bytes // 2
-            self.environment.memory = check_and_index(self._path / DATA_FILE, self._path, data_bytes=data_bytes)
+            try:
+                self.environment.memory = check_and_index(self._path / DATA_FILE, self._path, data_bytes=data_bytes)
+            except DiskFullError as error:
+                # After a DiskFullError, the caller would go on, with a store that seems to have no keys.
+                raise StorageError(str(error)) from error
         with self.environment.reader() as reader:
             self._load(reader.txn)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import random
@@ -10,7 +11,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from raftkv.errors import CorruptionError
+from raftkv.errors import CorruptionError, DiskFullError, StorageError
 from raftkv.pb import store_pb2
 from raftkv.state.machine import StateMachine, verify_snapshot
 from raftkv.state.mvcc import index_move
@@ -100,6 +101,27 @@ def test_a_full_map_builds_the_index_again_and_spares_a_hash_in_progress(tmp_pat
 
     assert machine.has_memory_index
     assert everything(machine).keys() >= {b"k0", b"large49", LONG}
+    machine.close()
+
+
+def test_a_disk_that_is_too_full_for_a_new_index_ends_the_state_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def no_space(*_: object, **__: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    machine = settled(filled(tmp_path))
+    old, expected = machine._store.environment.memory, everything(machine)
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "unlink", no_space)
+        with pytest.raises(StorageError, match="cannot create the index") as raised:
+            machine._make_room(DiskFullError("cannot commit"))
+
+    assert not isinstance(raised.value, DiskFullError), "the caller would go on without an index"
+    with pytest.raises(lmdb.Error, match="closed"):
+        old.env.info()  # Two indexes would take twice the memory.
+    machine = crash_and_reopen(machine, tmp_path)
+    assert everything(machine) == expected
     machine.close()
 
 
