@@ -84,7 +84,7 @@ class ApplyQueue:
         self._is_observed = False
         self.given_index = machine.applied_index
         """Index of the last entry passed to the apply thread. The entries in `_held` follow it."""
-        self._durable_index = machine.durable_index
+        self._reported = machine.durable_index, machine.bytes_in_use
         self._observer: Observer | None = None
         self._is_idle = False
         """Whether the thread received no job during its last wait, and so has time for other work."""
@@ -338,9 +338,11 @@ class ApplyQueue:
             self._post(JobDone(done, result))
 
     def _report_durable(self) -> None:
-        if self._machine.durable_index != self._durable_index:
-            self._durable_index = self._machine.durable_index
-            self._post(Durable(self._durable_index, self._machine.bytes_on_disk, self._machine.bytes_in_use))
+        """Post `Durable` after a commit of entries, and after one in which only compaction has freed space."""
+        machine = self._machine
+        if (machine.durable_index, machine.bytes_in_use) != self._reported:
+            self._reported = machine.durable_index, machine.bytes_in_use
+            self._post(Durable(machine.durable_index, machine.bytes_on_disk, machine.bytes_in_use))
 
 
 def _parts(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:

@@ -354,6 +354,22 @@ def test_an_idle_applier_removes_compacted_versions(bench: Bench) -> None:
     assert wait_until(lambda: bench.machine.removed_revision == 40, WAIT_S)
 
 
+def test_space_that_a_compaction_frees_is_reported_without_a_further_entry(tmp_path: Path) -> None:
+    """Otherwise a node over its quota would go on refusing puts."""
+    clock, events = Clock(), []
+    machine = open_machine(tmp_path, clock=clock)
+    jobs = ApplyQueue(machine, events.append, wanted=US)
+    machine.apply([batch(1, *(put(b"key", bytes(10_000)) for _ in range(50))), batch(2, compact(51))])
+    machine.commit()
+    for _ in range(3):
+        jobs.work(wait_s=0)
+        clock.now_s += 2
+
+    before, after = (event for event in events if isinstance(event, Durable))
+    assert after.bytes_in_use < before.bytes_in_use / 5
+    machine.close()
+
+
 def test_a_busy_applier_removes_compacted_versions(bench: Bench) -> None:
     are_queued = threading.Event()
     bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None)
