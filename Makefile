@@ -7,7 +7,7 @@ STAMP := $(VENV)/.installed
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-all sim mutants check format bench nemesis proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-all sim mutants check format bench nemesis year proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -82,6 +82,9 @@ disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=5000 MEGABYTES
 
 patroni: $(STAMP) ## Run PostgreSQL under Patroni on raftkv and on etcd while nodes of the store are killed (needs postgresql)
 	@$(BIN)/python -m tests.patroni $(ARGS)
+
+year: $(STAMP) ## Run an application on three members through a year's work, with deployments and kills: JOBS=10000000
+	@$(BIN)/python -m tests.year --jobs $(or $(JOBS),10000000) $(ARGS)
 
 power-cuts: $(STAMP) ## Cut the power of one, two or three of three nodes under load: CUTS=100 (needs root)
 	@$(BIN)/python -m tests.storage_faults.power_cuts --cuts $(or $(CUTS),100)
