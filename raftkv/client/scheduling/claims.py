@@ -277,18 +277,17 @@ class Claim:
             raise
 
     async def _until_changed(self) -> None:
+        """Read the claim first, so that the server need not search the history since its creation for the watch."""
         entry = self.entry
-        revision = entry.revision
+        request = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=calls.get_request(entry.key))])
         while True:
-            with contextlib.suppress(Compacted):
-                async with watch_from(self._requests.home, revision + 1, key=entry.key) as events:
-                    await events.next()
-                    return
-            request = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=calls.get_request(entry.key))])
             (found,) = ranges_in(done := await self._requests.transact(request))
             if found.first is None or not entry.is_same(found.first):
                 return
-            revision = done.revision
+            with contextlib.suppress(Compacted):
+                async with watch_from(self._requests.home, done.revision + 1, key=entry.key) as events:
+                    await events.next()
+                    return
 
     def _tell_if_over(self) -> None:
         if self.is_over:

@@ -43,7 +43,7 @@ class Finisher:
 
     async def _send(self, group: _Group) -> None:
         self._close(group)
-        if len(group) == 1:
+        if len(group) == 1 and not group[0][1].cancelled():  # A cancelled caller would send nothing.
             _resolve(group, False)
             return
         request = self._store.finish_all([job for job, _ in group])

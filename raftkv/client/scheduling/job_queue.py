@@ -7,12 +7,12 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator, Iterator
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
-from raftkv.client.scheduling.attempts import DURATION_MAX_S, AttemptRules, Duration, seconds_of
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, Duration, seconds_of
 from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState, checked_state
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
 from raftkv.client.scheduling.jobs import AsyncJob, Job
@@ -24,11 +24,13 @@ from raftkv.client.transaction import TxnOperation
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
+DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
+
 
 class Jobs:
     """The base class of job queues for threads and for asyncio."""
 
-    def __init__(self, client: SendingClient, name: Key, ttl: int, rules: AttemptRules) -> None:
+    def __init__(self, client: SendingClient, name: Key, ttl: int, rules: AttemptRules = DEFAULT_RULES) -> None:
         self._client = client
         self._store = JobStore(name)
         self._worker = Worker(client.sender, rules, checked_ttl(ttl))

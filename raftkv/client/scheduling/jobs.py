@@ -139,6 +139,9 @@ class TakenJob:
                 await self._finish((), None)
             except RequestError as failure:
                 error = failure
+            except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
+                await self._return(claim.give_back)  # This does nothing if the interrupted request has succeeded.
+                raise
         if error is None:
             return False
         # A CancelledError in a worker that was not cancelled comes from a task that the block has awaited. It counts as

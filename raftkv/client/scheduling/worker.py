@@ -39,21 +39,23 @@ from raftkv.pb import rpc_pb2
 
 BATCH_MAX: Final = 64
 """Maximum number of jobs that one transaction claims, with two operations each."""
-UNDO_MAX: Final = 120
+UNDO_MAX: Final = 90
 """Maximum number of unused claims that the last transaction of a client returns. Others use up an attempt."""
 BATCH_BYTES: Final = 256 * 1024
 AHEAD_MAX: Final = 32
-AHEAD_S: Final = 0.5
+AHEAD_S: Final = 1.0
 """A worker claims as many jobs in advance as it has finished within this time."""
 AHEAD_SHARE: Final = 4
 """At most one in this many free jobs is claimed in advance, so that other workers are not left idle."""
-HOLD_S: Final = 1.5
+HOLD_S: Final = 2.0
 ALONE_ATTEMPTS: Final = 2
 """After its worker has died, a job makes this many last attempts alone, because it might kill its process."""
 ALONE_S: Final = 300.0
 """A job that has run for this long neither delays a job that must be alone, nor is it left alone any longer."""
 TICK_S: Final = 0.1
-"""Interval at which claims are checked. Only jobs that run for longer get a watch of their claim."""
+"""Interval at which claims are checked."""
+GUARD_AFTER_S: Final = 0.3
+"""Only a job that runs for this long gets a watch of its claim, because a watch costs more than a short job."""
 
 
 class Worker:
@@ -342,7 +344,7 @@ class Dispatcher:
                 for claim in [claim for claim, task in self._claims.items() if task is None]:
                     if claim.is_ended and not claim.is_timed_out:
                         del self._claims[claim]
-                    elif now > claim.taken_at + TICK_S and _needs_task(claim, now):
+                    elif _needs_task(claim, now):
                         self._claims[claim] = engine.spawn(self._see_through(claim))
             self._rest_if_idle()
 
@@ -379,7 +381,7 @@ def _bid(job: StoredJob, worker: Worker, lease: AsyncLease, *, is_ahead: bool, i
     if job.attempts_used + 1 == worker.rules.attempts:
         job = StoredJob(job.key, job.item, replace(job.notes, begun_by=process))
     token = f"{process} {secrets.token_hex(8)}".encode()
-    return Bid(job, token, lease, worker.rules, worker.ready, HOLD_S if is_ahead else 0.0, is_alone)
+    return Bid(job, token, lease, worker.rules, worker.ready, HOLD_S if is_ahead else TICK_S, is_alone)
 
 
 def _is_recent(claim: Claim) -> bool:
@@ -388,5 +390,7 @@ def _is_recent(claim: Claim) -> bool:
 
 
 def _needs_task(claim: Claim, now: float) -> bool:
-    """Return whether a job runs, or was withdrawn because it has not begun in time."""
-    return claim.began_at is not None or (now > claim.taken_at + claim.bid.hold_s and claim.withdraw())
+    """Return whether a job needs a guard, or was withdrawn because it has not begun in time."""
+    if (began_at := claim.began_at) is None:
+        return now > claim.taken_at + claim.bid.hold_s and claim.withdraw()
+    return now > began_at + min(GUARD_AFTER_S, claim.bid.rules.time_limit_s or GUARD_AFTER_S)

@@ -309,6 +309,20 @@ async def test_a_lost_job_does_not_affect_the_jobs_that_end_at_the_same_time(end
         assert await kv.count(prefix=name) == 2
 
 
+async def test_a_worker_that_is_cancelled_at_the_end_of_its_block_keeps_no_job(endpoint: str, name: str) -> None:
+    async def work() -> None:
+        async with await queue.get(timeout=WAIT_S):
+            worker.cancel()
+
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name)
+        await queue.put("mail")
+
+        await asyncio.wait([worker := asyncio.create_task(work())])
+
+        assert (await queue.counts())["running"] == 0
+
+
 async def test_a_job_that_another_worker_took_first_does_not_affect_the_other_claims(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv, raftkv.aio.connect(endpoint) as other:
         queue = kv.queue(name)
