@@ -39,7 +39,6 @@ from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.cluster.second_site import RAFTKV, SecondSite
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths, rpc_pb2
-from raftkv.storage.data_dir import FORMAT_FILE
 
 TICK_S = 0.01
 WAITING_MAX = 2000
@@ -160,7 +159,6 @@ def take_over(options: argparse.Namespace) -> dict[str, Any]:
         return {
             "keys": count,
             "megabytes": options.megabytes,
-            "prepared_s": (site.directory / "new.raftkv" / FORMAT_FILE).stat().st_mtime - began,
             "first_write_s": time.time() - began,
         }
 
