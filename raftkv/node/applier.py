@@ -46,6 +46,8 @@ PART_BYTES = 64 << 10
 LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
 """The event loop applies waiting entries itself only if they are within this size and `LOOP_ENTRIES_MAX`."""
+COMMITS_COUNTED_MAX_S = 1.0
+"""Limit of the commit time in one `Applied` event. A stall or a long idle compaction says little about the speed."""
 
 Task = Callable[[], None]
 Observer = Callable[[StateMachine], JobDone | None]
@@ -70,6 +72,8 @@ class ApplyQueue:
     ) -> None:
         self._machine = machine
         self._clock = clock
+        self._commits_s = 0.0
+        """Time spent on commits since the last `Applied` event."""
         self._post = post
         self._wanted = wanted
         self._early_acks = EarlyAcks(machine, wanted=wanted)
@@ -218,7 +222,9 @@ class ApplyQueue:
             if self._applying is not None:
                 return True
             if self._machine.commit_due():
+                began = self._clock()
                 self._machine.commit(is_routine=True)
+                self._commits_s = min(self._commits_s + self._clock() - began, COMMITS_COUNTED_MAX_S)
             self._report_durable()
             if not is_open:
                 self._machine.close()
@@ -313,7 +319,8 @@ class ApplyQueue:
         batches = yield from self._machine.apply_in_steps(entries, wanted=self._wanted)
         has_changed = self._machine.members_version != version
         self._early_acks.verify(batches)
-        self._post(Applied(entries[-1].index, batches, has_changed, self._machine.clock, self._clock() - began))
+        took_s, self._commits_s = self._clock() - began + self._commits_s, 0.0
+        self._post(Applied(entries[-1].index, batches, has_changed, self._machine.clock, took_s))
         self._observe()
 
     def _install(self, path: Path, snapshot: SnapshotMeta) -> None:

@@ -9,8 +9,8 @@ apply thread commits to LMDB, which takes tens of milliseconds.
                       acknowledged
 
 Clients cannot observe the difference, except that they wait less. A linearizable read waits until all puts that were
-acknowledged before it are applied (ReadIndex). Serializable reads, watches and snapshots are queued behind the puts. A
-state machine that has fallen behind must therefore catch up before more are acknowledged early (`BACKLOG_BYTES_MAX`).
+acknowledged before it are applied (ReadIndex). Serializable reads, watches and snapshots are queued behind the puts. The
+length of this queue is limited by `raftkv.node.pacing`.
 
 A lock keeps the state from changing while the event loop reads it. The apply thread releases the lock when it has no
 job and during a commit (`allow_early_acks`), and acquires it before the next change (`go_on`). If the result of an
@@ -42,9 +42,8 @@ from raftkv.state.machine.sessions import Session
 ORIGIN_TAG: Final = b"\x08"
 """First byte of every serialized batch of commands that clients have sent."""
 BACKLOG_BYTES_MAX: Final = 1 << 20
-"""Early acknowledgements begin only if the entries that wait for the apply thread have at most this size in total. Once
-begun, they continue until the thread changes the state again. Without this limit, writers could add more puts during
-each database commit than the thread applies before the next commit, and reads would wait for seconds.
+"""A forecast is begun only if the entries that wait for the apply thread have at most this size in total, because the
+event loop must parse them all. A member that catches up can have many megabytes.
 """
 
 _parse_batch = store_pb2.CommandBatch.FromString

@@ -58,7 +58,7 @@ from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.inbox import Inbox
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.membership.pending_members import PendingMembers
-from raftkv.node.pacing import Pacer
+from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits
 from raftkv.node.ports import ApplierPort, LogPort, TransportPort
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.requests import Requests
@@ -124,6 +124,7 @@ class Node:
         self.inbox = Inbox(self._loop, self._advance)
         self.pacer = Pacer(raft.node_id, self._loop.time())
         self.peer_loads = PeerLoads(raft)
+        self._snapshot_waits = SnapshotWaits(raft)
         self._requests = Requests(
             raft,
             self.pacer,
@@ -400,9 +401,12 @@ class Node:
     def _pace(self) -> None:
         """Decide how much may be proposed until the next tick, and tell the peers if this node is busy."""
         now_s = self._loop.time()
+        if waiting := self._snapshot_waits.waiting(now_s):
+            self.pacer.peer_reported(self._raft.node_id, FAR_BEHIND_S, now_s, member=waiting)
         self._requests.pace(now_s, members=len(self.members))
         strain = 0.0 if self._monitor is None else self._monitor.judge.recent_strain
-        self.peer_loads.report(now_s, backlog_s=self.pacer.reported_backlog_s, strain=strain)
+        backlog_s = FAR_BEHIND_S if waiting else self.pacer.reported_backlog_s
+        self.peer_loads.report(now_s, backlog_s=backlog_s, strain=strain, member=waiting)
 
     def _spare_ticks(self) -> int:
         """Number of ticks for which this node can sleep unless an event arrives earlier."""
@@ -491,7 +495,7 @@ class Node:
                 self._durable_index, self.bytes_on_disk, self.bytes_in_use = index, bytes_on_disk, bytes_in_use
                 self._compact_log()
             case PeerLoad(node, backlog_s):
-                self.pacer.peer_reported(node, backlog_s, self._loop.time())
+                self.pacer.peer_reported(node, backlog_s, self._loop.time(), member=event.member)
                 self.peer_loads.received(event)
             case PeerConnected(node):
                 self.peer_loads.connected(node)
@@ -512,6 +516,7 @@ class Node:
                 self.flight.peer_lost(node, reason)
                 self._raft.peer_unreachable(node)
                 self._snapshots.peer_lost(node)
+                self._snapshot_waits.peer_lost(node)
                 if node == self._raft.leader:
                     self._requests.retry_unresolved()
             case PeerDead(node, evidence):
@@ -573,6 +578,7 @@ class Node:
         self._requests.confirmed(ready.read_states, applied_index=self._apply_queued_index)
         for node in ready.snapshots_wanted:
             self._snapshots.send_to(node)
+            self._snapshot_waits.began(node, self._loop.time())
         if ready.tie_break is not None:
             self.tie_breaker.ask(ready.tie_break)
         if ready.proposals_rejected:

@@ -1,19 +1,20 @@
 """Slows down the writes of this node's clients while a member applies entries more slowly than they are committed.
 
-    speed     bytes that this node applies per second of work
+    speed     bytes that this node applies per second of work, including database commits
     backlog   bytes that are committed but not applied, divided by the speed: the wait of a read, in seconds
 
     limit / speed
         2 ┤╲
         1 ┤  ╲
-          ┤   ╲───────────  for the backlog of another member: never below `HELP_SHARE`
-        0 ┼───┬╲──────────  for this node's own backlog
+          ┤   ╲───────┬─────  for the backlog of another member: never below `HELP_SHARE`
+        0 ┼───┬───────┴─────  for this node's own backlog: 0 from `OWN_BACKLOG_MAX_S` on
            target
 
 Each member tells the others its backlog, and the lowest limit counts. The limit is for the whole cluster, so a node uses
 its recent share of it. Without a backlog above the target there is no limit, and nothing is sent.
 
-A member that returns after a failure therefore catches up under any load. A broken member cannot slow the cluster for
+A member that returns after a failure therefore catches up under any load. While it waits for a snapshot, the leader
+reports a backlog in its name. A broken member cannot slow the cluster for
 long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
 down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
 
@@ -27,16 +28,24 @@ from collections import defaultdict
 from typing import Final
 
 from raftkv.node.recent import RecentRatio
+from raftkv.raft import Raft
+from raftkv.raft.progress import ProgressState
 from raftkv.raft.types import NO_NODE, NodeId
 
-OWN_TARGET_S: Final = 0.02
-"""Backlog of this node at which the limit equals its speed. At twice this backlog, writes wait."""
+OWN_TARGET_S: Final = 0.03
+"""Backlog of this node at which the limit equals its speed."""
 PEER_TARGET_S: Final = 0.1
 """The same for another member. It is longer, because reports arrive late, and every database commit causes a backlog."""
-HELP_SHARE: Final = 0.25
-"""Lowest limit for the sake of another member, as a share of the speed. The speed leaves out database commits,
-compaction and reads, so this is about half of what a node can sustain.
+OWN_BACKLOG_MAX_S: Final = 2 * PEER_TARGET_S
+"""Backlog at which this node's writes stop. With a lower value, the clients of the slowest member would get nothing
+before the other members have slowed down.
 """
+HELP_SHARE: Final = 0.3
+"""Lowest limit for the sake of another member, as a share of the speed. The speed leaves out compaction and reads, so
+this is about half of what a node can sustain.
+"""
+SNAPSHOT_HELP_S: Final = 60.0
+"""Maximum time for which writes are slowed down for a follower's snapshots, once per connection."""
 BACKLOG_BYTES_MIN: Final = 64 << 10
 """Fewer bytes are no backlog, because a follower delays this many on purpose (`applier.PART_BYTES`)."""
 SPEED_BYTES_MIN: Final = 256 << 10
@@ -72,8 +81,8 @@ class Pacer:
         self._speed = RecentRatio(1.0)
         self._own_share = RecentRatio(1.0)
         self.slowed_shares: dict[NodeId, float] = {}
-        self._peers: dict[NodeId, tuple[float, float]] = {}
-        """The backlog that each peer has reported, and when."""
+        self._peers: dict[NodeId, tuple[float, NodeId, float]] = {}
+        """The backlog that each peer has reported, the member that has it, and the time of the report."""
         self._measure_at = math.inf
         self._measured_bytes = math.inf
         self._is_too_slow = False
@@ -93,8 +102,9 @@ class Pacer:
         self._own_share.amount += size_bytes
         self.allowance_bytes -= size_bytes
 
-    def peer_reported(self, node: NodeId, backlog_s: float, now_s: float) -> None:
-        self._peers[node] = (backlog_s, now_s)
+    def peer_reported(self, node: NodeId, backlog_s: float, now_s: float, *, member: NodeId = NO_NODE) -> None:
+        """Record the backlog that `node` has reported for `member`, by default for itself."""
+        self._peers[node] = (backlog_s, member or node, now_s)
 
     @property
     def is_left_behind(self) -> bool:
@@ -162,10 +172,44 @@ class Pacer:
 
     def _lowest_factor(self) -> tuple[float, NodeId]:
         """Return the limit as a multiple of the speed, and the member that is the reason."""
-        lowest = (max(0.0, 2 - self.backlog_s / OWN_TARGET_S), self._node)
-        for node, (backlog_s, reported_at) in list(self._peers.items()):
+        own = max(HELP_SHARE, 2 - self.backlog_s / OWN_TARGET_S) if self.backlog_s < OWN_BACKLOG_MAX_S else 0.0
+        lowest = (own, self._node)
+        for node, (backlog_s, member, reported_at) in list(self._peers.items()):
             if not backlog_s or self._now_s - reported_at > SILENT_S:
                 del self._peers[node]
             else:
-                lowest = min(lowest, (max(HELP_SHARE, 2 - backlog_s / PEER_TARGET_S), node))
+                factor = max(HELP_SHARE, 2 - backlog_s / PEER_TARGET_S)
+                lowest = lowest if lowest[0] < factor else (factor, member)
         return lowest
+
+
+class SnapshotWaits:
+    """The followers that wait for a snapshot from this node. They cannot report a backlog, because they have no entries.
+
+    Without slower writes, the log would grow faster during the transfer than the follower could apply it afterwards.
+    """
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._since: dict[NodeId, float] = {}
+        self._helped: set[NodeId] = set()
+
+    def began(self, node: NodeId, now_s: float) -> None:
+        if node not in self._helped:
+            self._helped.add(node)
+            self._since[node] = now_s
+
+    def peer_lost(self, node: NodeId) -> None:
+        self._helped.discard(node)
+        self._since.pop(node, None)
+
+    def waiting(self, now_s: float) -> NodeId:
+        """Return a follower for which writes should be slowed down; 0 if there is none."""
+        followers = self._raft.status().followers if self._since else {}
+        for node, since_s in list(self._since.items()):
+            follower = followers.get(node)
+            if follower is None or follower.state is ProgressState.REPLICATE or now_s - since_s > SNAPSHOT_HELP_S:
+                del self._since[node]
+            elif follower.recent_active:
+                return node
+        return NO_NODE

@@ -102,12 +102,14 @@ class Frame(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ...) -> None: ...
 
 class Load(_message.Message):
-    __slots__ = ("backlog_ms", "strain_percent")
+    __slots__ = ("backlog_ms", "strain_percent", "member")
     BACKLOG_MS_FIELD_NUMBER: _ClassVar[int]
     STRAIN_PERCENT_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
     backlog_ms: int
     strain_percent: int
-    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ...) -> None: ...
+    member: int
+    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data")

@@ -70,6 +70,8 @@ class PeerLoad:
     node: NodeId
     backlog_s: float
     strain: float
+    member: NodeId = 0
+    """The follower that has the backlog, if it is not the sender."""
 
 
 @immutable

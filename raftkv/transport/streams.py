@@ -303,7 +303,8 @@ class Streams:
             if not self._compare(link, stream):
                 return []
         if frame.HasField("load"):
-            self._report(PeerLoad(link.node, frame.load.backlog_ms / 1000, frame.load.strain_percent / 100))
+            load = frame.load
+            self._report(PeerLoad(link.node, load.backlog_ms / 1000, load.strain_percent / 100, load.member))
         messages = []
         for pb in frame.messages:
             message = wire.decode_message(pb)

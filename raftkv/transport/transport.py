@@ -186,7 +186,9 @@ class PeerTransport:
         backlog_ms, strain_percent = (
             min(round(value), 2**32 - 1) for value in (1000 * load.backlog_s, 100 * load.strain)
         )
-        frame = peer_pb2.Frame(load=peer_pb2.Load(backlog_ms=backlog_ms, strain_percent=strain_percent))
+        frame = peer_pb2.Frame(
+            load=peer_pb2.Load(backlog_ms=backlog_ms, strain_percent=strain_percent, member=load.member)
+        )
         for link in self._links.values():
             if link.stream is not None and link.claim is not None:
                 link.stream.send(frame.SerializeToString())

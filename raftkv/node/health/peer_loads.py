@@ -17,7 +17,7 @@ from typing import Final
 
 from raftkv.node.health.health import Severity
 from raftkv.raft import Raft, RoleName
-from raftkv.raft.types import NodeId
+from raftkv.raft.types import NO_NODE, NodeId
 from raftkv.transport.events import PeerLoad
 
 STRAIN_RATIO: Final = 3.0
@@ -40,12 +40,12 @@ class PeerLoads:
         self._is_due = False
         self.send: Callable[[PeerLoad], None] = lambda _: None
 
-    def report(self, now_s: float, *, backlog_s: float, strain: float) -> None:
+    def report(self, now_s: float, *, backlog_s: float, strain: float, member: NodeId = NO_NODE) -> None:
         """Send this node's load if it has changed. A backlog is also repeated, because its reports expire."""
         load = (backlog_s, strain if strain * STRAIN_RATIO > 1 else 0.0)
         if (load != self._sent or backlog_s or self._is_due) and now_s - self._sent_at >= REPORT_EVERY_S:
             self._sent, self._sent_at, self._is_due = load, now_s, False
-            self.send(PeerLoad(self._raft.node_id, *load))
+            self.send(PeerLoad(self._raft.node_id, *load, member))
 
     def received(self, load: PeerLoad) -> None:
         self._strains[load.node] = load.strain
