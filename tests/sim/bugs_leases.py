@@ -10,7 +10,7 @@ from raftkv.state.mvcc.leases import Leases
 from tests.sim.planting import Planter, bug
 
 
-@bug(0, tier=2, seed=32)
+@bug(0, tier=2, seed=36)
 def deadline_does_not_allow_for_the_leaders_lead(plant: Planter) -> None:
     plant(commands, "_deadline_ms", lambda clock_ms, ttl_s: clock_ms + ttl_s * 1000)
 

@@ -48,7 +48,7 @@ def promise_leaves_before_its_save(plant: Planter) -> None:
     plant(SaveQueue, "save", save)
 
 
-@bug(55, tier=2, seed=17)
+@bug(55, tier=2, seed=8)
 def failed_sync_is_ignored(plant: Planter) -> None:
     original = Wal._sync
 
@@ -73,7 +73,7 @@ def runs_are_not_counted(plant: Planter) -> None:
     plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
-@bug(12, tier=2, seed=11)
+@bug(12, tier=2, seed=2)
 def state_ahead_of_its_log_is_not_noticed(plant: Planter) -> None:
     plant(recovery, "unapplied_entries", lambda machine, base, entries: entries)
 
