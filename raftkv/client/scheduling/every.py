@@ -307,7 +307,7 @@ class PeriodicJob:
         sender = self._client.sender
         try:
             if not self._is_name_settled:
-                self.name = await registry.claim_name(sender, self.name, own)
+                self.name = await registry.claim_name(sender, self.name, own, registry.qualname_of(self._job))
                 self._is_name_settled = True
             if term is None:
                 await registry.register(sender, self.name, own)

@@ -5,7 +5,8 @@
 The record is not part of the schedule's own key, because earlier releases rewrite that key without unknown fields.
 
 A schedule without an explicit name is `schedules/FUNCTION`, as in earlier releases. The first function that registers
-this name keeps it. Any other function with the same name gets `schedules/MODULE.FUNCTION`.
+this name keeps it. Any other function with the same name gets `schedules/MODULE.FUNCTION`. A function that was
+only moved, or is imported under another module name, is not another function.
 """
 
 from __future__ import annotations
@@ -78,6 +79,14 @@ class Registration:
         """The period or the cron expression with its time zone, for messages."""
         return f"at {self.period!r} in {self.timezone}" if self.timezone else f"every {self.period}"
 
+    def is_same_function(self, own: Registration, qualname: str) -> bool:
+        """Return whether both have the same function, perhaps in a module of another name. `qualname` is the qualified
+        name of the function of `own`.
+        """
+        shorter, longer = sorted((f".{self.function}", f".{own.function}"), key=len)
+        has_same_source = self.source != 0 and self.source == own.source
+        return longer.endswith(shorter) or (has_same_source and self.function.endswith(f".{qualname}"))
+
     def difference(self, own: Registration) -> str:
         """Describe what the registered process does differently from this one; empty if they agree."""
         if (self.function, self.times) != (own.function, own.times):
@@ -122,7 +131,11 @@ def function_of(job: Callable[..., Any]) -> str:
         script = sys.modules.get(module)
         spec, file = getattr(script, "__spec__", None), getattr(script, "__file__", None)
         module = spec.name if spec else Path(file or "__main__").stem
-    return f"{module}.{getattr(job, '__qualname__', type(job).__qualname__)}".lstrip(".")
+    return f"{module}.{qualname_of(job)}".lstrip(".")
+
+
+def qualname_of(job: Callable[..., Any]) -> str:
+    return str(getattr(job, "__qualname__", type(job).__qualname__))
 
 
 def source_of(job: Callable[..., Any]) -> int:
@@ -145,7 +158,7 @@ def default_name(job: Callable[..., Any]) -> str:
     return DEFAULT_PREFIX + name
 
 
-async def claim_name(sender: Sender, short: str, own: Registration) -> str:
+async def claim_name(sender: Sender, short: str, own: Registration, qualname: str) -> str:
     """Return the name of a function's schedule: `short` unless another function has registered that name."""
     qualified = DEFAULT_PREFIX + own.function
     if await sender.send(calls.exists(PREFIX + qualified), None):
@@ -153,7 +166,7 @@ async def claim_name(sender: Sender, short: str, own: Registration) -> str:
     while (item := await sender.send(calls.get(PREFIX + short), None)) is None:
         await sender.send(calls.create(PREFIX + short, bytes(own), lease=0), None)
     first = Registration.parse(item)
-    if first is None or first.function == own.function:
+    if first is None or first.is_same_function(own, qualname):
         return short
     log.warning(
         "the schedule %r belongs to %s, so %s gets the new schedule %r; if the function was only moved, pass name=%r",

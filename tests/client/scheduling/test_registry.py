@@ -14,7 +14,7 @@ import pytest
 
 import raftkv
 from raftkv.client.scheduling.periods import RunState
-from raftkv.client.scheduling.registry import PREFIX, StoredSchedule, function_of, stored_schedules
+from raftkv.client.scheduling.registry import PREFIX, Registration, StoredSchedule, function_of, stored_schedules
 from raftkv.client.threads.forwarding import finished
 from tests.support import WAIT_S, wait_for
 
@@ -43,8 +43,9 @@ def listed(kv: raftkv.Client, name: str) -> StoredSchedule | None:
 
 
 def test_functions_with_the_same_name_have_separate_schedules_in_any_order_of_starts(
-    kv: raftkv.Client, name: str
+    kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("raftkv.client.scheduling.registry.source_of", lambda job: len(job.__module__))
     names = {"billing": f"schedules/{name}", "shop": f"schedules/shop.{name}"}
     runs: queue.Queue[str] = queue.Queue()
 
@@ -55,6 +56,35 @@ def test_functions_with_the_same_name_have_separate_schedules_in_any_order_of_st
                 schedule = started.every("1d", function(module, name, runs))
                 assert runs.get(timeout=WAIT_S) == f"{module} in {names[module]}"
                 assert schedule.name == names[module]
+
+
+def test_a_moved_function_keeps_its_schedule(kv: raftkv.Client, name: str) -> None:
+    runs: queue.Queue[str] = queue.Queue()
+
+    for module in ("billing", "shop"):
+        kv.put(f"schedules/{name}", bytes(LONG_AGO))
+        with kv.every("1d", function(module, name, runs)):
+            assert runs.get(timeout=WAIT_S) == f"{module} in schedules/{name}"
+
+
+@pytest.mark.parametrize(
+    ("other", "sources", "is_same"),
+    [
+        ("src.app.tasks.Shop.clean", (1, 2), True),
+        ("tasks.Shop.clean", (0, 0), True),
+        ("moved.Shop.clean", (1, 1), True),
+        ("myapp.tasks.Shop.clean", (1, 2), False),
+        ("moved.Shop.clean", (0, 0), False),
+        ("app.tasks.Billing.clean", (1, 1), False),
+    ],
+)
+def test_a_function_is_recognized_under_another_module_name(
+    other: str, sources: tuple[int, int], is_same: bool
+) -> None:
+    first = Registration(function=other, source=sources[0], period="1d")
+    own = Registration(function="app.tasks.Shop.clean", source=sources[1], period="1d")
+
+    assert first.is_same_function(own, "Shop.clean") == is_same
 
 
 def test_a_client_refuses_the_same_function_twice(kv: raftkv.Client, name: str) -> None:
