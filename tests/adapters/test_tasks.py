@@ -15,6 +15,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.test import override_settings
 from django_tasks.exceptions import TaskResultDoesNotExist
+from django_tasks.signals import task_finished
 
 import raftkv
 from raftkv.adapters.django.tasks import RaftkvBackend, backend_of
@@ -66,6 +67,20 @@ def test_a_failed_task_stays_failed_until_its_job_is_retried(configure: Configur
 
     assert backend.get_result(result.id).status == "READY"
     assert work(backend, result).return_value == "done"
+
+
+def test_an_error_in_a_receiver_does_not_end_the_worker(configure: Configure) -> None:
+    def receive(**_: Any) -> None:
+        raise ConnectionError
+
+    backend = configure()
+    task_finished.connect(receive)
+    try:
+        results = [work(backend, shop.add.enqueue(1, 2)), work(backend, shop.fail_until.enqueue(2))]
+    finally:
+        task_finished.disconnect(receive)
+
+    assert [result.status for result in results] == ["SUCCESSFUL", "FAILED"]
 
 
 def test_with_retry_a_task_fails_after_its_last_attempt(configure: Configure) -> None:

@@ -166,6 +166,7 @@ class RaftkvBackend(BaseTaskBackend):
         """Run the task of a job, and store its result.
 
         If the task cannot be imported or the store fails, the queue logs the error and repeats the job.
+        An error in a receiver of `task_finished` is only logged, because the job has ended by then.
         """
         with job:
             record = Record.parse((self._store.kv.get(self._key(job.id)) or job).value)
@@ -180,7 +181,7 @@ class RaftkvBackend(BaseTaskBackend):
                 return
             record.status, record.finished_at = "SUCCESSFUL", _now()
             self._write(job.id, record, job.done)
-            signals.task_finished.send(type(self), task_result=self._result(job.id, record))
+            signals.task_finished.send_robust(type(self), task_result=self._result(job.id, record))
 
     def _fail(self, job: Job, record: Record, error: BaseException) -> None:
         """Call this while the error is being handled, because receivers of the signal read `sys.exc_info`."""
@@ -190,7 +191,7 @@ class RaftkvBackend(BaseTaskBackend):
         self._save(job, record)
         job.fail(error, retry=not is_final)
         if is_final:
-            signals.task_finished.send(type(self), task_result=self._result(job.id, record))
+            signals.task_finished.send_robust(type(self), task_result=self._result(job.id, record))
         else:
             log.warning("%s has failed in %r, and will be repeated", record.task, job, exc_info=error)
 

@@ -58,7 +58,7 @@ class AttemptRules:
         return AttemptRules(attempts, tuple(seconds_of("a pause", pause) for pause in given), limit_s)
 
     def pause_after(self, failures: int) -> float:
-        return self.pauses_s[min(failures, len(self.pauses_s)) - 1]
+        return self.pauses_s[min(max(1, failures), len(self.pauses_s)) - 1]
 
 
 def seconds_of(name: str, duration: object) -> float:

@@ -21,7 +21,7 @@ from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, AttemptRules, log, retried_while_busy
-from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, ranges_in
+from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, id_of, ranges_in
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import Sender
 from raftkv.client.values import KeyValue, PutResult, RangeResult, TxnResult
@@ -116,14 +116,18 @@ class QueueRequests:
 
     async def set_aside(self, job: StoredJob, notes: Notes) -> None:
         """Move a job to the failed jobs, unless another worker has taken or finished it in the meantime."""
-        request = self.store.set_aside(job, notes)
-        done = await self.transact(request)
-        written = request.success[-1].request_put.value
-        if done.succeeded or any(item.value == written for found in ranges_in(done) for item in found.items):
-            attempts = "1 attempt" if job.attempts == 1 else f"{job.attempts} attempts"
-            log.error(
-                "job %s of %r was moved to the failed jobs after %s: %s", job.id, self.store.name, attempts, notes.error
-            )
+        # A nested transaction could choose the name, but would contain the value twice, and might be too large.
+        for job_id in dict.fromkeys((id_of(job.key), job.key)):
+            request = self.store.set_aside(job, notes, job_id)
+            done = await self.transact(request)
+            written = request.success[-1].request_put.value
+            if done.succeeded or any(item.value == written for found in ranges_in(done) for item in found.items):
+                attempts = "1 attempt" if job.attempts == 1 else f"{job.attempts} attempts"
+                log.error(
+                    "job %s of %r was moved to the failed jobs after %s: %s",
+                    *(job_id.decode(), self.store.label, attempts, notes.error),
+                )
+                return
 
     async def _send(self, make: Callable[[], Operation[T]]) -> T:
         return await retried_while_busy(lambda: repeated(self.home, make, math.inf))
@@ -229,7 +233,7 @@ class Claim:
         """End the attempt because of its time limit."""
         reason = f"the time limit of {self.bid.rules.time_limit_s:g} s has passed"
         if not self.is_timed_out:
-            log.error("job %s of %r has failed: %s", self.job.id, self._requests.store.name, reason)
+            log.error("job %s of %r has failed: %s", self.job.id, self._requests.store.label, reason)
         self.is_timed_out = self.is_ending = self.is_ended = True
         self._tell_if_over()
         await self.fail(reason)

@@ -15,7 +15,7 @@ from raftkv.client.scheduling.job_store import (
     StoredJob,
     by_key,
     id_of,
-    notes_in,
+    notes_of,
     ranges_in,
     split_delayed,
 )
@@ -161,7 +161,7 @@ def _encoded(job_id: str) -> bytes:
 
 
 def _queued(key: bytes, item: KeyValue, claim: KeyValue | None, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
-    notes = notes_in(stored)
+    notes = notes_of(item, stored)
     if claim is None:
         job = StoredJob.unclaimed(key, item, notes)
         return _info(item, item.value, job.id, "waiting", job.attempts, job.notes), notes
@@ -176,7 +176,7 @@ def _delayed(key: bytes, item: KeyValue) -> tuple[JobInfo, Notes]:
 
 def _failed(job_id: bytes, item: KeyValue, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
     """Notes of another revision were left behind by a client of an old release, and describe an earlier failure."""
-    notes = notes_in(stored) if stored is not None and stored.mod_revision == item.mod_revision else NO_NOTES
+    notes = Notes.parse(stored.value) if stored is not None and stored.mod_revision == item.mod_revision else NO_NOTES
     return _info(item, item.value, job_id.decode(), "failed", notes.earlier, notes), notes
 
 

@@ -74,7 +74,7 @@ class Jobs:
 
     async def _get(self, timeout: float | None) -> tuple[Any, ...]:
         if (job := await self._take(checked_wait(timeout))) is None:
-            raise not_in_time(f"no job in {self._store.name!r}", timeout)
+            raise not_in_time(f"no job in {self._store.label!r}", timeout)
         return job
 
     async def _add(self, request: rpc_pb2.TxnRequest, timeout: float | None) -> bool:
@@ -91,7 +91,7 @@ class Jobs:
     __reduce__ = stays_here
 
     def __repr__(self) -> str:
-        return f"<raftkv queue {self._store.name!r}>"
+        return f"<raftkv queue {self._store.label!r}>"
 
 
 class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):

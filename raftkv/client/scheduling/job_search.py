@@ -19,7 +19,8 @@ from typing import Final
 
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.scheduling.claims import QueueRequests
-from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, key_beyond
+from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, key_beyond, ranges_in
+from raftkv.client.values import TxnResult
 from raftkv.client.watches.watch_cursor import WatchBatch
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, DeadlineExceeded
@@ -38,6 +39,8 @@ HESITATION_MIN_S: Final = 0.005
 HESITATION_MAX_S: Final = 0.05
 LOOKAHEAD_NS: Final = 60 * 10**9
 """A read includes the delayed jobs that are due within this time, so an idle worker must read again after it."""
+ID_SWEEP_S: Final = 30.0
+"""Interval at which a search checks a page of IDs for those that an old worker has left behind."""
 
 
 class JobSearch:
@@ -60,6 +63,8 @@ class JobSearch:
         self._due_ns = 0
         """Time at which the next delayed job might be due."""
         self._hesitation_s = 0.0
+        self._ids_start = self._store.ids
+        self._ids_swept_until = 0.0
 
     async def wait(self, wanted: int) -> None:
         """Wait until at least one job is free. `wanted` is the number of jobs that the caller could take."""
@@ -105,6 +110,8 @@ class JobSearch:
     async def _read(self, wanted: int) -> None:
         """Read the next free jobs, or begin to watch the queue if there are none."""
         self._free.clear()
+        if time.monotonic() >= self._ids_swept_until:
+            await self._sweep_ids()
         has_rivals = time.monotonic() <= self._rivals_until
         limit = min(PAGE, PAGE_MIN + SPREAD * wanted) if has_rivals else PAGE
         page = None
@@ -144,6 +151,15 @@ class JobSearch:
         page = store.parse_page(await transact(store.page(start, end, limit, time.time_ns() + LOOKAHEAD_NS)))
         await asyncio.gather(*(transact(store.sweep(orphan)) for orphan in page.orphans))
         return page
+
+    async def _sweep_ids(self) -> None:
+        """Free the IDs of the next page that have no job. If there were any, the next read continues at once."""
+        store, transact = self._store, self._requests.transact
+        (found,) = ranges_in(await transact(store.id_page(self._ids_start)))
+        sweeps = (await transact(store.sweep_ids(found.items))).responses if found.items else ()
+        self._ids_start = found.items[-1].key + b"\0" if found.more else store.ids
+        if not any(isinstance(sweep, TxnResult) and sweep.succeeded for sweep in sweeps):
+            self._ids_swept_until = time.monotonic() + ID_SWEEP_S
 
     async def _promote(self, delayed: list[tuple[int, bytes]]) -> None:
         now_ns = time.time_ns()

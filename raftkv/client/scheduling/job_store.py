@@ -6,7 +6,7 @@
     NAME/jobs.delayed/KEY       a job that must not begin yet: its notes, a newline, and its value
     NAME/jobs.due/TIME/KEY      the delayed jobs in the order in which they become due
     NAME/jobs.ids/ID            the KEY of the unfinished job that has an ID of the user's choice
-    NAME/failed/ID              the value of a job that was given up
+    NAME/failed/ID              the value of a job that was given up; under its KEY if an earlier one has this ID
     NAME/failed.notes/ID        its notes
 
 A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `TIME-RANDOM` is also the ID of its job,
@@ -39,6 +39,8 @@ DIED: Final = "the worker died or lost its lease"
 ID_BYTES_MAX: Final = 200
 DUE_PAGE: Final = 32
 """Number of delayed jobs that a worker moves to the waiting jobs at a time."""
+ID_PAGE: Final = 64
+"""Number of IDs that a worker checks for their jobs at a time."""
 _TIME: Final = re.compile(rb"[0-9a-f]{16}")
 _OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)")
 
@@ -146,6 +148,8 @@ class JobStore:
 
     def __init__(self, name: Key) -> None:
         self.name = to_bytes(name, "name")
+        self.label = self.name.decode(errors="backslashreplace")
+        """The name for messages."""
         self.prefix = self.name + b"/"
         self.jobs = self.prefix + b"jobs/"
         self.taken = self.prefix + b"taken/"
@@ -168,8 +172,7 @@ class JobStore:
 
     def despite_leftover(self, adding: TxnRequest, index: KeyValue) -> TxnRequest:
         """Change a request of `add` or `retry`, so that it succeeds if the job that had its ID does not exist."""
-        is_gone = [_unchanged(index), _missing(self.jobs + index.value), _missing(self.delayed + index.value)]
-        return TxnRequest(compare=[*is_gone, *adding.compare[1:]], success=adding.success)
+        return TxnRequest(compare=[*self._is_leftover(index), *adding.compare[1:]], success=adding.success)
 
     def retry(self, failed: KeyValue, notes: Notes) -> TxnRequest:
         """Move a failed job back to the waiting jobs, under the conditions of `add`."""
@@ -218,7 +221,7 @@ class JobStore:
         ends = [max(keys) for keys, found in zip((jobs, taken, notes), lists, strict=True) if found.more]
         following = min(ends) + b"\0" if ends else None
         free = [
-            StoredJob.unclaimed(key, item, notes_in(notes.get(key)))
+            StoredJob.unclaimed(key, item, notes_of(item, notes.get(key)))
             for key, item in jobs.items()
             if key not in taken and (following is None or key < following)
         ]
@@ -234,6 +237,16 @@ class JobStore:
     def sweep(self, orphan: bytes) -> TxnRequest:
         """Delete notes whose job does not exist."""
         return TxnRequest(compare=[_missing(self.jobs + orphan)], success=[_delete(self.notes + orphan)])
+
+    def id_page(self, start: bytes) -> TxnRequest:
+        """Read the next keys of IDs, from the key `start` on."""
+        read = RangeRequest(key=start, range_end=requests.end_of(self.ids), limit=ID_PAGE)
+        return TxnRequest(success=[RequestOp(request_range=read)])
+
+    def sweep_ids(self, indexes: Sequence[KeyValue]) -> TxnRequest:
+        """Delete those keys of `id_page` whose jobs do not exist."""
+        sweeps = (TxnRequest(compare=self._is_leftover(index), success=[_delete(index.key)]) for index in indexes)
+        return TxnRequest(success=[RequestOp(request_txn=sweep) for sweep in sweeps])
 
     def promote(self, due_ns: int, key: bytes, delayed: KeyValue | None) -> TxnRequest:
         """Move a delayed job to the waiting jobs. `delayed` is its key, which was read after its due time."""
@@ -323,17 +336,21 @@ class JobStore:
         puts = self._delay(job.key, job.item.value, _moved(job, notes))
         return TxnRequest(compare=[_unchanged(job.item)], success=[*self._remove(job.key), *puts])
 
-    def set_aside(self, job: StoredJob, notes: Notes) -> TxnRequest:
-        """Move a job to the failed jobs, unless another worker has claimed it since. The last operation writes the
-        notes, or else reads them.
+    def set_aside(self, job: StoredJob, notes: Notes, job_id: bytes) -> TxnRequest:
+        """Move a job to the failed jobs, unless another worker has claimed it since. `job_id` is its KEY, or its ID,
+        which no failed job may have. The last operation writes the notes, or else reads them.
         """
-        job_id, stored = id_of(job.key), bytes(replace(_moved(job, notes), key=job.key.decode()))
+        is_vacant = [] if job_id == job.key else [_missing(self.failed + job_id)]
+        stored = bytes(replace(_moved(job, notes), key=job.key.decode()))
         puts = [_put(self.failed + job_id, job.item.value), _put(self.failed_notes + job_id, stored)]
         return TxnRequest(
-            compare=[_unchanged(job.item)],
+            compare=[_unchanged(job.item), *is_vacant],
             success=[*self._remove(job.key), *self._free_id(job.key), *puts],
             failure=[_get(self.failed_notes + job_id)],
         )
+
+    def _is_leftover(self, index: KeyValue) -> list[Compare]:
+        return [_unchanged(index), _missing(self.jobs + index.value), _missing(self.delayed + index.value)]
 
     def _take(self, job: StoredJob, lease: int, token: bytes) -> list[RequestOp]:
         count = PutRequest(key=job.item.key, ignore_value=True, prev_kv=True)
@@ -394,8 +411,9 @@ def split_delayed(item: KeyValue) -> tuple[Notes, bytes]:
     return Notes.parse(notes), value
 
 
-def notes_in(item: KeyValue | None) -> Notes:
-    return NO_NOTES if item is None else Notes.parse(item.value)
+def notes_of(job: KeyValue, stored: KeyValue | None) -> Notes:
+    """Return the notes of a job. Notes from before its key was created were left behind by an old client."""
+    return NO_NOTES if stored is None or stored.mod_revision < job.create_revision else Notes.parse(stored.value)
 
 
 def by_key(area: bytes, items: Sequence[KeyValue]) -> dict[bytes, KeyValue]:

@@ -142,12 +142,12 @@ class TakenJob:
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
                 await self._return(claim.give_back)  # This does nothing if the interrupted request has succeeded.
                 raise
-        if error is None:
+        if error is None or (claim.is_ended and not claim.is_timed_out):
             return False
         # A CancelledError in a worker that was not cancelled comes from a task that the block has awaited. It counts as
         # a failure of the job. Otherwise, this job would silently end every worker that takes it.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
-            log.error("%r has failed%s", self, " after its end" if claim.is_ended else "", exc_info=error)
+            log.error("%r has failed%s", self, " after its time limit" if claim.is_timed_out else "", exc_info=error)
             await self._return(partial(claim.fail, error))
             return True
         await self._return(claim.give_back if is_orderly(error) else partial(claim.fail, error, pause_s=0))
@@ -157,7 +157,7 @@ class TakenJob:
 
     def __repr__(self) -> str:
         last = self._claim.bid.rules.attempts + self._claim.job.notes.excused
-        return f"<raftkv job {self.id} of {self._store.name!r}, attempt {self.attempt} of {last}>"
+        return f"<raftkv job {self.id} of {self._store.label!r}, attempt {self.attempt} of {last}>"
 
 
 class AsyncJob(TakenJob):
@@ -166,8 +166,9 @@ class AsyncJob(TakenJob):
         async with job:  # the end of the block completes the job; after an exception, the job is repeated later
             await send(job.json())
 
-    An exception in the block is logged, and not raised again. If the task is cancelled within the `with` block, another
-    worker can take the job at once. At the queue's time limit, the block is cancelled.
+    An exception in the block is logged, and not raised again, unless it follows `done` or `fail`. If the task is
+    cancelled within the `with` block, another worker can take the job at once. At the queue's time limit, the block is
+    cancelled.
 
     Attributes:
         lost: an event that is set when the worker's lease is lost, the job is deleted, or its time limit has passed.
@@ -241,8 +242,8 @@ class Job(TakenJob):
         with job:  # the end of the block completes the job; after an exception, the job is repeated later
             send(job.json())
 
-    An exception in the block is logged, and not raised again. If the block ends because of Ctrl-C or `sys.exit`,
-    another worker can take the job at once.
+    An exception in the block is logged, and not raised again, unless it follows `done` or `fail`. If the block ends
+    because of Ctrl-C or `sys.exit`, another worker can take the job at once.
 
     Attributes:
         lost: an event that is set when the worker's lease is lost, the job is deleted, or its time limit has passed.

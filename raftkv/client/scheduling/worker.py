@@ -311,7 +311,7 @@ class Dispatcher:
             self._search.won()
         else:
             self._search.lost()
-        self._bids = []
+        bids, self._bids = self._bids, []
         for claim in claims:
             self._claims[claim] = None
             claim.bid.ready.append(claim)
@@ -319,6 +319,8 @@ class Dispatcher:
             largest = max(len(claim.job.item.value) for claim in claims)
             self._batch_size = max(1, min(BATCH_MAX, BATCH_BYTES // (largest + 1)))
         self._start_tending()
+        if any(bid.lease.validity.is_over for bid in bids):
+            await self._search.stop_watching()  # The job of such a bid is still free, and no event will report it.
 
     # Looking after claims.
 
@@ -354,7 +356,7 @@ class Dispatcher:
         except Cancelled:
             return  # The client is closed, or `use` starts this task again after a fork.
         except RequestError as error:
-            log.warning("a request for job %s of %r has failed: %s", claim.job.id, self._requests.store.name, error)
+            log.warning("a request for job %s of %r has failed: %s", claim.job.id, self._requests.store.label, error)
         self._claims.pop(claim, None)
         self._rest_if_idle()
 

@@ -112,6 +112,50 @@ def test_the_keys_that_an_old_worker_leaves_behind_block_nothing(kv: raftkv.Clie
     assert (job.text, job.attempt, kv.count(prefix=name)) == ("second", 1, 0)
 
 
+def test_a_worker_frees_the_ids_that_an_old_worker_leaves_behind(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    queue.put("first", id="sync")
+    kv.delete(prefix=f"{name}/jobs/")  # As a worker of release 55c204a finishes the job.
+    queue.put("first", id="delayed", delay=3600)
+    queue.put("first", id="running")
+
+    queue.get(timeout=WAIT_S)
+    kv.txn().then(*(queue.adding("second", id=job_id) for job_id in ("sync", "delayed", "running"))).commit()
+
+    assert sorted((job.id, job.text) for job in queue.jobs()) == [
+        ("delayed", "first"),
+        ("running", "first"),
+        ("sync", "second"),
+    ]
+
+
+def test_a_job_that_an_old_client_has_created_again_has_no_earlier_attempts(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name, pauses=0)
+    job_id = queue.put("report")
+    for _ in range(2):
+        with pytest.raises(SystemExit), queue.get(timeout=WAIT_S) as job:
+            sys.exit()
+    kv.delete(job.item.key)
+    kv.put(job.item.key, job.value)
+
+    assert kv.queue(name, attempts=1).get(timeout=WAIT_S).is_last_attempt
+    assert found(queue, job_id).attempts == 1
+
+
+def test_a_failed_job_is_kept_when_another_job_with_its_id_fails(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name)
+    for text in ("first", "second"):
+        queue.put(text, id="sync")
+        queue.get(timeout=WAIT_S).fail(text, retry=False)
+
+    failed = {job.text: job for job in queue.jobs("failed")}
+
+    assert (failed["first"].id, failed["first"].error, failed["second"].error) == ("sync", "first", "second")
+    assert queue.retry(failed["second"].id)
+    job = queue.get(timeout=WAIT_S)
+    assert (job.id, job.text, list(queue.failed())) == ("sync", "second", ["sync"])
+
+
 @pytest.mark.parametrize(("attempts", "pauses"), [(1, 60), (7, 0), (3, [0, timedelta(milliseconds=10)])])
 def test_a_failed_job_has_its_error_time_and_worker(kv: raftkv.Client, name: str, attempts: int, pauses: Any) -> None:
     queue = kv.queue(name, attempts=attempts, pauses=pauses)
@@ -263,18 +307,52 @@ def test_stop_ends_a_loop_after_its_job_and_a_waiting_loop_at_once(kv: raftkv.Cl
     assert [(job.state, job.attempts) for job in busy.jobs()] == [("waiting", 0)]
 
 
-def test_an_exception_after_done_does_not_end_the_worker(
-    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.parametrize("end", ["done", "fail"])
+def test_an_exception_after_the_end_of_a_job_propagates(kv: raftkv.Client, name: str, end: str) -> None:
     queue = kv.queue(name)
     queue.put("mail")
 
-    with queue.get(timeout=WAIT_S) as job:
-        job.done()
+    with pytest.raises(raftkv.LeaseLost, match="already finished"), queue.get(timeout=WAIT_S) as job:  # noqa: PT012
+        getattr(job, end)()
         job.done()
 
-    assert "was already finished or returned" in caplog.text
-    assert (kv.count(prefix=name), job.lost.is_set()) == (0, False)
+    assert (queue.count(), job.lost.is_set()) == (int(end == "fail"), False)
+
+
+def test_a_job_that_must_run_alone_begins_when_the_client_has_ended_its_other_jobs(
+    kv: raftkv.Client, name: str
+) -> None:
+    queue = kv.queue(name, attempts=2)
+    queue.put("held")
+    held = queue.get(timeout=WAIT_S)
+    queue.put("crash")
+    with raftkv.connect(kv.endpoints) as dead:
+        dead.queue(name).get(timeout=WAIT_S)
+
+    with pytest.raises(raftkv.DeadlineExceeded):
+        queue.get(timeout=0.2)
+    held.done()
+
+    assert queue.get(timeout=WAIT_S).text == "crash"
+
+
+async def test_an_idle_worker_whose_lease_is_gone_gets_the_next_job(
+    endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftkv.client.scheduling.job_search.LOOKAHEAD_NS", 3600 * 10**9)
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name, ttl=3600)
+        await queue.put("first")
+        async with await queue.get(timeout=WAIT_S):
+            (lease,) = [claim.lease async for claim in kv.range(prefix=f"{name}/taken/")]
+        waiting = asyncio.create_task(queue.get(timeout=WAIT_S))
+        await kv.sender.send(lease_calls.revoke(lease), WAIT_S)
+        for _ in range(5):  # The worker reads the queue during these requests.
+            await queue.count()
+
+        await queue.put("second")
+
+        assert (await waiting).text == "second"
 
 
 async def test_the_last_attempts_after_a_crash_run_alone(endpoint: str, name: str) -> None:

@@ -193,7 +193,7 @@ def test_a_job_is_set_aside_after_five_attempts(
     failed = queue.failed()
 
     assert [(one, item.text) for one, item in failed.items()] == [(job_id, "broken")]
-    assert caplog.text.count(f"job {job_id} of b'{name}' was moved to the failed jobs after 5 attempts") == 1
+    assert caplog.text.count(f"job {job_id} of '{name}' was moved to the failed jobs after 5 attempts") == 1
     assert queue.count() == 0
     assert queue.retry(job_id)
     assert not queue.retry(job_id)
