@@ -81,23 +81,24 @@ class NodeReport(_message.Message):
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
 
 class Pacing(_message.Message):
-    __slots__ = ("backlog", "is_left_behind", "slowed_shares", "is_refusing")
-    class SlowedSharesEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: int
-        value: float
-        def __init__(self, key: _Optional[int] = ..., value: _Optional[float] = ...) -> None: ...
+    __slots__ = ("backlog", "is_left_behind", "slowed", "is_refusing")
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
     IS_LEFT_BEHIND_FIELD_NUMBER: _ClassVar[int]
-    SLOWED_SHARES_FIELD_NUMBER: _ClassVar[int]
+    SLOWED_FIELD_NUMBER: _ClassVar[int]
     IS_REFUSING_FIELD_NUMBER: _ClassVar[int]
     backlog: float
     is_left_behind: bool
-    slowed_shares: _containers.ScalarMap[int, float]
+    slowed: _containers.RepeatedCompositeFieldContainer[Slowed]
     is_refusing: bool
-    def __init__(self, backlog: _Optional[float] = ..., is_left_behind: _Optional[bool] = ..., slowed_shares: _Optional[_Mapping[int, float]] = ..., is_refusing: _Optional[bool] = ...) -> None: ...
+    def __init__(self, backlog: _Optional[float] = ..., is_left_behind: _Optional[bool] = ..., slowed: _Optional[_Iterable[_Union[Slowed, _Mapping]]] = ..., is_refusing: _Optional[bool] = ...) -> None: ...
+
+class Slowed(_message.Message):
+    __slots__ = ("member", "share")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    member: int
+    share: float
+    def __init__(self, member: _Optional[int] = ..., share: _Optional[float] = ...) -> None: ...
 
 class Refusal(_message.Message):
     __slots__ = ("member", "reason", "has_diverged")

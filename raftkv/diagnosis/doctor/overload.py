@@ -42,5 +42,5 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 def slowing_members(cluster: Cluster) -> set[NodeId]:
     """Return the main reason of each member at which writes have waited for most of the last few seconds."""
-    all_shares = (report.pacing.slowed_shares for report in cluster.reports)
+    all_shares = ({one.member: one.share for one in report.pacing.slowed} for report in cluster.reports)
     return {max(shares, key=shares.__getitem__) for shares in all_shares if sum(shares.values()) >= SLOWED_SHARE_MIN}

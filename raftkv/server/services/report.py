@@ -141,7 +141,7 @@ class ReportService:
             pacing=report_pb2.Pacing(
                 backlog=node.pacer.backlog_s,
                 is_left_behind=node.pacer.is_left_behind,
-                slowed_shares=node.pacer.slowed_shares,
+                slowed=[report_pb2.Slowed(member=one, share=share) for one, share in node.pacer.slowed_shares.items()],
                 is_refusing=node.admission.is_overloaded,
             ),
             backups=self._backups.statuses.values(),

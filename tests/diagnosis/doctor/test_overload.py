@@ -8,7 +8,8 @@ from tests.diagnosis.doctor.reports import cluster_of, healthy, mentions
 
 def test_slowed_writes_are_blamed_on_the_member_with_the_backlog() -> None:
     reports = healthy()
-    reports["n1"].pacing.slowed_shares.update({1: 0.1, 3: 0.8})
+    reports["n1"].pacing.slowed.add(member=1, share=0.1)
+    reports["n1"].pacing.slowed.add(member=3, share=0.8)
 
     found = summary(cluster_of(reports))
 
@@ -19,7 +20,7 @@ def test_slowed_writes_are_blamed_on_the_member_with_the_backlog() -> None:
 
 def test_short_waits_are_no_finding() -> None:
     reports = healthy()
-    reports["n1"].pacing.slowed_shares[1] = 0.3
+    reports["n1"].pacing.slowed.add(member=1, share=0.3)
 
     assert not examine(cluster_of(reports))
 
