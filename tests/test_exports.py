@@ -95,9 +95,11 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "errors",
         "net.client_tls",
         "net.connect_reason",
+        "net.connecting",
         "net.endpoints",
         "net.grpc_messages",
         "net.grpc_status",
+        "net.lookup",
         "net.http2",
         "pb",
     }

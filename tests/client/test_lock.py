@@ -358,7 +358,8 @@ asyncio.run(main())
 @pytest.mark.parametrize("program", [HOLDING, HOLDING_WITH_ASYNCIO], ids=["threads", "asyncio"])
 @own_transport_only
 def test_the_example_for_sigterm_in_the_manual_releases_the_lock(node: str, name: str, program: str) -> None:
-    (example,) = (block.text for block in Page(ROOT / "docs/python-client.md").blocks if "SIGTERM" in block.text)
+    blocks = Page(ROOT / "docs/python-client.md").blocks
+    (example,) = (block.text for block in blocks if "SIGTERM, lambda *_: sys.exit" in block.text)
     command = [sys.executable, "-c", example + program, node, name]
     with (
         raftkv.connect(node) as kv,
