@@ -4,7 +4,7 @@
     000002/log/00000001/2345                 Segment number 12,345
     000002/bases/00000007                    Base
     000002/parts/00000007-RANDOM/000000      a part of its snapshot
-    000002/status                            Status, the only object that is ever replaced
+    000002/status                            Status, which is replaced
     expired/000002-00000005                  everything before this base may be missing
 
 Numbers begin at 1 and have no gaps, so the next object is found without a list, and a missing one is noticed.
@@ -18,6 +18,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, wait
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
@@ -27,7 +28,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from raftkv.backup.envelope import read_keys, unwrap, wrap
-from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.errors import BackupError, Damage, MissingKey
 from raftkv.backup.places import Place, place_at
 from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Status, Timeline
 
@@ -147,6 +148,32 @@ class Archive:
         data = content if isinstance(content, bytes) else content.SerializeToString()
         return self.place.put(name, wrap(name, data, self._keys), replaces=replaces)
 
+    def timeline(self, number: int, damage: list[str] | None = None) -> Timeline:
+        """Return the description of a timeline. If its object is damaged, or its key was retired, the copy in a base is
+        used. Damage is then added to `damage`.
+        """
+        try:
+            return self.read(timeline_name(number), Timeline)
+        except (Damage, MissingKey) as error:
+            for base in sorted(self._numbers(f"{number:06d}/bases"), reverse=True):
+                with suppress(Damage, MissingKey):
+                    timeline = self.read(base_name(number, base), Base).timeline
+                    if damage is not None and isinstance(error, Damage):
+                        damage.append(str(error))
+                    return timeline
+            raise
+
+    def has_had(self, timeline: Timeline) -> bool:
+        """Return whether this archive has a timeline, or has replaced it by later ones with the same origin."""
+        numbers = self.timeline_numbers()
+        has_expired = timeline.number < numbers.start
+        for number in numbers if has_expired else [timeline.number]:
+            with suppress(Damage):
+                ours = self.timeline(number)
+                if ours.id == timeline.id or (has_expired and _origin_of(ours) == _origin_of(timeline)):
+                    return True
+        return False
+
     def segment(self, timeline: Timeline, number: int) -> Segment:
         return self.read(segment_name(timeline.number, number), Segment, timeline)
 
@@ -176,8 +203,8 @@ class Archive:
 
     def span(self, number: int) -> Span:
         """Return the extent of a timeline, from its bases and its last segment."""
-        timeline = self.read(timeline_name(number), Timeline)
         damage: list[str] = []
+        timeline = self.timeline(number, damage)
         status = Status()
         try:
             if self.place.get(status_name(number)) is not None:
@@ -216,6 +243,11 @@ class Archive:
         for name in self.place.names(folder, after=after):
             if re.fullmatch(r"[0-9]+", digits := name.removeprefix(folder).replace("/", "")):
                 yield int(digits)
+
+
+def _origin_of(timeline: Timeline) -> int:
+    """Return the founder, which a restore keeps. Only a cluster from before the marks of leaders has none."""
+    return timeline.founder or timeline.cluster_id
 
 
 def copy_of(message: M) -> M:

@@ -16,7 +16,7 @@ from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.work_directory import remove_tree
 from raftkv.client.snapshot_file import SnapshotFile
-from raftkv.errors import RequestError
+from raftkv.errors import RaftkvError, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.backup_pb2 import Base, Stamp, Timeline
@@ -34,6 +34,10 @@ LOOK_S: Final = 10.0
 """Interval between checks for a base of another process."""
 REPAIR_S: Final = 600.0
 """Minimum interval between two bases that are stored because of damage."""
+RETRY_MIN_S: Final = 1.0
+RETRY_MAX_S: Final = 3600.0
+RETRY_FACTOR: Final = 10
+"""After a failure, the pause is at least this many times as long as the download, which is work for a member."""
 CONFIRM_S: Final = 60.0
 PAUSE_S: Final = 0.05
 
@@ -81,7 +85,9 @@ class BaseKeeper:
         self._board = board
         self._options = options
         self._timeline_id = self._count = 0
-        self._looked_at = self._repaired_at = -math.inf
+        self._looked_at = self._repaired_at = self._retry_at = -math.inf
+        self._pause_s = self._download_s = 0.0
+        self._failure = ""
 
     def step(self) -> None:
         board = self._board
@@ -96,7 +102,20 @@ class BaseKeeper:
         if confirmed and confirmed[1].timeline_id == self._timeline_id and self._why_due(*confirmed):
             self._look(span)
             if why := self._why_due(*confirmed):
-                self._store(*confirmed, why)
+                self._attempt(*confirmed, why)
+
+    def _attempt(self, span: Span, contact: Contact, why: str) -> None:
+        """Store a base, unless the last attempt has failed recently. The pause doubles with each failure."""
+        if time.monotonic() < self._retry_at:
+            raise BackupError(self._failure)
+        self._download_s = 0.0
+        try:
+            self._store(span, contact, why)
+        except (RaftkvError, OSError) as error:
+            self._pause_s = min(RETRY_MAX_S, max(RETRY_MIN_S, 2 * self._pause_s, RETRY_FACTOR * self._download_s))
+            self._retry_at, self._failure = time.monotonic() + self._pause_s, str(error)
+            raise
+        self._pause_s = 0.0
 
     def _look(self, span: Span) -> None:
         """Read the bases that were stored since the last call."""
@@ -127,9 +146,15 @@ class BaseKeeper:
             segment=span.segment_count + 1,
             log_bytes=span.log_bytes,
             cluster_version=contact.cluster_version,
+            timeline=span.timeline,
+            parts=1,
         )
         try:
+            # A member counts a download as a backup, so first find out whether the archive accepts writes.
+            self._archive.write(part_name(span.number, base, 0), b"", replaces=True)
+            began = time.monotonic()
             base.size_bytes = self._download(contact.endpoint)
+            self._download_s = time.monotonic() - began
             base.parts = math.ceil(base.size_bytes / PART_BYTES)
             end = self._next_contact(span).stamp.end
             revision = snapshot_status(self._path).summary.revision

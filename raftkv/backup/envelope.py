@@ -23,7 +23,7 @@ from typing import Final
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.errors import BackupError, Damage, MissingKey
 from raftkv.errors import ConfigError
 
 FORMAT: Final = 1
@@ -77,7 +77,7 @@ def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
         if key_id != _NO_KEY:
             key = next((key for key in keys if _id_of(key) == key_id), None)
             if key is None:
-                raise BackupError(f"the object {name} is encrypted; allowed: a --key-file with the key {key_id.hex()}")
+                raise MissingKey(f"the object {name} is encrypted; allowed: a --key-file with the key {key_id.hex()}")
             body = _cipher(key, body[:_SALT_BYTES]).decrypt(_NONCE, body[_SALT_BYTES:], head + name.encode())
         return zlib.decompress(body)
     except (InvalidTag, zlib.error):

@@ -13,5 +13,9 @@ class Damage(BackupError):
     """An object of the archive is missing or altered."""
 
 
+class MissingKey(BackupError):
+    """An object of the archive is encrypted with a key that was not given."""
+
+
 class Mismatch(BackupError):
     """A replay of the archive has another result than the cluster had."""

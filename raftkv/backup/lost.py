@@ -81,7 +81,8 @@ def find_loss(
     """
     disk = _latest_of(data_dirs, scratch, opened, progress)
     old = disk.machine
-    spans = [span for span in archive.spans() if isinstance(span, Span)]
+    found = archive.spans()
+    spans = [span for span in found if isinstance(span, Span)]
     founder = old.records.lineage.founder
     own = [
         span
@@ -105,7 +106,14 @@ def find_loss(
     is_beyond = target.index > span.end.index or target.revision > span.stamp.revision
     replay = opened.enter_context(restored(archive, span, Target() if is_beyond else target, scratch / "new", progress))
     after_revision = after_revision or replay.machine.revision
-    warnings = []
+    warnings = [f"a take-over might be unknown, because {one}" for one in found if not isinstance(one, Span)]
+    if old.revision < after_revision:
+        warnings.append(f"these disks end at revision {old.revision}, so they are not the last state of the cluster")
+    if replay.machine.revision < after_revision:
+        warnings.append(
+            f"the archive ends at revision {replay.machine.revision}, so users, and deletions in a compacted history, "
+            "are compared with that state"
+        )
     if 2 * disk.member_count <= len(old.membership.voters):
         warnings.append(f"the list is complete only with the disks of most of the {len(old.membership.voters)} voters")
     if old.compact_revision > after_revision:
@@ -128,7 +136,7 @@ def _latest_of(data_dirs: Sequence[Path], scratch: Path, opened: ExitStack, prog
             machine, entries, commit_index = copy_of_member(path, empty_directory(scratch / spare))
         with ExitStack() as closer:
             closer.enter_context(closing(machine))
-            if best is not None and best.records.cluster_id != machine.records.cluster_id:
+            if best is not None and _are_strangers(best, machine):
                 raise BackupError(f"{path} and {paths[0]} belong to different clusters")
             committed = max(0, commit_index - machine.applied_index)
             replay_entries(machine, entries[:committed])
@@ -140,6 +148,12 @@ def _latest_of(data_dirs: Sequence[Path], scratch: Path, opened: ExitStack, prog
                 best, spare = machine, "b" if spare == "a" else "a"
     assert best is not None, "no data directory is given"
     return _Disk(best, certain_revision, len(paths))
+
+
+def _are_strangers(one: StateMachine, other: StateMachine) -> bool:
+    """A cluster that was created again with the same flags has the same ID, but another founder."""
+    founders = {one.records.lineage.founder, other.records.lineage.founder} - {0}
+    return one.records.cluster_id != other.records.cluster_id or len(founders) > 1
 
 
 def _last_entry(machine: StateMachine) -> tuple[int, int]:

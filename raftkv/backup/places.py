@@ -69,8 +69,8 @@ class Directory:
         return str(self._root)
 
     def prepare(self) -> None:
-        """Create the directory, and remove the drafts of killed processes. Its parent is not created, so that a missing
-        mount does not put the archive on the local disk.
+        """Create the directory, and remove the drafts of killed processes. Its parent is not created, which reveals
+        some missing mounts. The others are found by `WorkDirectory.check_archive`, except at the first start.
         """
         with self._errors():
             for directory in (self._root, self._root / DRAFTS):

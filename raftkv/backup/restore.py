@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -11,11 +12,13 @@ from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.replay import Target, restored
 from raftkv.backup.times import shown
 from raftkv.config import ServerConfig
-from raftkv.pb.backup_pb2 import Stamp
+from raftkv.pb.backup_pb2 import Stamp, Timeline
 from raftkv.server.startup.restoring import NewDataDir, new_data_dir
 from raftkv.state.machine import StateMachine
 
-REVISION_STEP: Final = 10**12
+REVISIONS_PER_S: Final = 10**6
+EPOCH: Final = 1_735_689_600
+"""A restored revision grows with the clock from 2025 on, faster than any cluster. It stays below 2^53 for 285 years."""
 REVISION_MARGIN: Final = 10**11
 """The old cluster might still be running. At 40,000 writes per second, it needs a month for this many revisions."""
 
@@ -27,15 +30,27 @@ class Fencing:
     keeps_revision: bool = False
     keeps_leases: bool = False
 
-    def bump(self, revision: int, spans: Sequence[Span | Damage]) -> int:
-        """Return what to add to a restored revision, so that no revision or fencing token is used a second time."""
-        highest = max((revision, *(span.stamp.revision for span in spans if isinstance(span, Span))))
-        jumped = -(-(highest + REVISION_MARGIN) // REVISION_STEP) * REVISION_STEP
+    def bump(self, revision: int, timeline: Timeline, spans: Sequence[Span | Damage], now: float) -> int:
+        """Return what to add to a revision of `timeline`, so that no revision or fencing token is used a second time.
+
+        The archive does not show earlier restores, so the clock must put a later one ahead of them. That holds even if
+        the archive has a restored cluster which is ahead of the clock, because this lead is kept.
+        """
+        readable = [span for span in spans if isinstance(span, Span)]
+        starts = [timeline.stamp, *(span.timeline.stamp for span in readable)]
+        lead = max(0, *(start.revision - _revision_by_clock(start.end) for start in starts))
+        jumped = REVISION_MARGIN + max(
+            _revision_by_clock(now) + lead, revision, *(one.stamp.revision for one in readable)
+        )
         return 0 if self.keeps_revision else jumped - revision
 
     def make_cluster(self, new: NewDataDir, bump: int) -> int:
         """Turn a state that was replayed and closed into that of a new cluster, and return the cluster's ID."""
         return new.make_cluster(bump_revision=bump, ends_renewals=not self.keeps_leases, is_checked=True).cluster_id
+
+
+def _revision_by_clock(moment: float) -> int:
+    return max(0, int(moment) - EPOCH) * REVISIONS_PER_S
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,7 +87,7 @@ def restore(
     with new_data_dir(config, refusals=(BackupError,)) as new:
         with restored(archive, span, target, new.state_path, progress) as replay:
             reached, notes = replay.reached, notes_on(replay.machine)
-        bump = fencing.bump(reached.revision, spans)
+        bump = fencing.bump(reached.revision, span.timeline, spans, time.time())
         cluster_id = fencing.make_cluster(new, bump)
     if span is not spans[-1] and span.stamp.end < target.time and not (target.revision or timeline):
         notes.append(f"timeline {span.number} ends there, and no later timeline has a base for this restore")

@@ -38,11 +38,13 @@ class Plan:
         steps: the keys to put back.
         changed: number of keys that have another value now, and stay as they are.
         without_lease: keys that are not put back, because their lease has ended.
+        with_lease: keys that are not put back although their lease lives, because they might be released locks.
     """
 
     steps: list[Step] = field(default_factory=list)
     changed: int = 0
     without_lease: list[bytes] = field(default_factory=list)
+    with_lease: list[bytes] = field(default_factory=list)
 
 
 def keys_in(
@@ -80,7 +82,9 @@ def pairs_of(
         other = next(others, None)
 
 
-def plan_revert(caller: Caller, prefix: bytes, earlier: Iterable[KeyValue], *, overwrites: bool) -> Plan:
+def plan_revert(
+    caller: Caller, prefix: bytes, earlier: Iterable[KeyValue], *, overwrites: bool, with_leases: bool
+) -> Plan:
     """Compare the `earlier` keys of a prefix with the cluster. Keys that were created since then always stay.
 
     Raises:
@@ -96,6 +100,8 @@ def plan_revert(caller: Caller, prefix: bytes, earlier: Iterable[KeyValue], *, o
             plan.changed += 1
         elif new is None and lease and not has_lease(lease):
             plan.without_lease.append(old.key)
+        elif new is None and lease and not with_leases:
+            plan.with_lease.append(old.key)
         else:
             kv = KeyValue(key=old.key, value=old.value, lease=lease)
             plan.steps.append(Step(kv, 0 if new is None else new.mod_revision))

@@ -59,13 +59,15 @@ class Shipper:
         log.info("writing timeline %d of %s, after revision %d", span.number, self._archive, span.stamp.revision)
         self._board.set_problem(TASK, "")
         looked_at = time.monotonic()
-        with self._receiving(span) as receiver:
+        with self._receiving(span) as (receiver, thread):
             while True:
-                is_last = not receiver.is_alive()
+                is_last = not thread.is_alive()
                 try:
                     if time.monotonic() - looked_at > LOOK_S:
-                        if not self._is_latest(span.timeline):
+                        if self._archive.timeline(span.number).id != span.timeline.id:
                             return
+                        if self._archive.place.get(timeline_name(span.number + 1)) is not None:
+                            receiver.is_wanted = False  # The spool is still shipped, because it might fill a gap.
                         looked_at = time.monotonic()
                     if (segment := self._spool.first(0 if is_last else READ_PAUSE_MAX_S)) is not None:
                         span = self._board.span = self._ship(span, segment)
@@ -83,6 +85,7 @@ class Shipper:
     def _open(self) -> Span:
         """Return the timeline that the cluster continues. A new one is begun in an empty archive, and after a gap."""
         self._archive.place.prepare()
+        self._work.check_archive(self._archive)
         numbers = self._archive.timeline_numbers()
         if not numbers:
             return self._begin(self._source.present(), 0, "the first backup")
@@ -114,13 +117,11 @@ class Shipper:
         return self._archive.span(timeline.number)
 
     def _check_conditions(self, timeline: Timeline) -> None:
-        """Create an existing object again. If the server accepts this, the object keeps its content."""
-        if self._archive.write(timeline_name(timeline.number), timeline):
+        """Create an existing object again. If the server accepts this, the object keeps its content. The first of the
+        two attempts puts back an object that was lost.
+        """
+        if all(self._archive.write(timeline_name(timeline.number), timeline) for _ in range(2)):
             raise BackupError(f"{self._archive} overwrites objects; allowed: a server that supports If-None-Match")
-
-    def _is_latest(self, timeline: Timeline) -> bool:
-        is_same = self._archive.read(timeline_name(timeline.number), Timeline).id == timeline.id
-        return is_same and self._archive.place.get(timeline_name(timeline.number + 1)) is None
 
     def _ship(self, span: Span, received: Segment) -> Span:
         """Store what the archive lacks of a segment, and return the span after it."""
@@ -133,12 +134,12 @@ class Shipper:
         return span
 
     @contextmanager
-    def _receiving(self, span: Span) -> Iterator[threading.Thread]:
+    def _receiving(self, span: Span) -> Iterator[tuple[Receiver, threading.Thread]]:
         self._spool = Spool(self._work, self._options.buffer_bytes)
         receiver = Receiver(self._source, self._spool, self._board, span, self._options.interval_s)
         thread = self._board.start("receiving", receiver.run)
         try:
-            yield thread
+            yield receiver, thread
         finally:
             receiver.is_wanted = False
             thread.join()

@@ -16,6 +16,8 @@ TIMEOUT_MIN_S: Final = 1.0
 """A member keeps only a few seconds of a busy log, so a member that hangs must be left early."""
 TIMEOUT_MAX_S: Final = 8.0
 """The timeout doubles up to this limit while no member responds in time, because the cluster might only be slow."""
+GAP_ROUNDS: Final = 3
+"""Number of reads after which a gap is accepted, although a member that does not respond might have the entry."""
 
 
 class Gap(BackupError):
@@ -36,6 +38,7 @@ class Source:
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
         self._timeout_s = TIMEOUT_MIN_S
+        self._gap_rounds = 0
         self.endpoint = caller.endpoints[0]
 
     def present(self) -> Timeline:
@@ -74,9 +77,11 @@ class Source:
                 )
             if not found.is_compacted:
                 self.endpoint, self._timeout_s = endpoint, max(TIMEOUT_MIN_S, 0.95 * self._timeout_s)
+                self._gap_rounds = 0
                 return found
             is_compacted = True
-        if is_compacted:
+        self._gap_rounds += is_compacted
+        if is_compacted and (not failures or self._gap_rounds >= GAP_ROUNDS):
             raise Gap(f"the members no longer had the entry {after.index + 1}")
         self._timeout_s = min(2 * self._timeout_s, TIMEOUT_MAX_S)
         raise BackupError(f"cannot read the cluster's log: {'; '.join(failures)}")

@@ -33,12 +33,16 @@ IDLE_WORK_S: Final = 0.1
 class Standby:
     """The standby database in a work directory. The caller must hold the lock `standby`, and use only one thread.
 
+    Args:
+        keeps_damaged: do not remove a damaged database, because no archive can replace it.
+
     Attributes:
         note: describes the database; None if there is none.
     """
 
-    def __init__(self, work: WorkDirectory) -> None:
+    def __init__(self, work: WorkDirectory, *, keeps_damaged: bool = False) -> None:
         self._work = work
+        self._keeps_damaged = keeps_damaged
         self._replay: Replay | None = None
         self.note = work.note()
 
@@ -52,7 +56,7 @@ class Standby:
             try:
                 machine = StateMachine.open(self._work.standby)
             except StorageError as error:
-                if isinstance(error, CorruptionError) or not self._work.standby.exists():
+                if (isinstance(error, CorruptionError) and not self._keeps_damaged) or not self._work.standby.exists():
                     self.remove()
                 raise
             self._replay = Replay(machine, note.timeline, segment=note.segment, complete_at=note.stamp.begin)
@@ -76,7 +80,7 @@ class Standby:
             self._replay = None
             replay.machine.close(commit=False)
         if saves and self.note is not None:
-            self.note.is_closed = True
+            self.note.is_closed, self.note.closed_at = True, time.time()
             self._work.write_note(self.note)
 
     def remove(self) -> None:
@@ -88,7 +92,7 @@ class Standby:
         """Replace the database by the closed one in the directory `next`."""
         self.remove()
         (self._work.path / "next").rename(self._work.standby)
-        note.is_closed = True
+        note.is_closed, note.closed_at = True, time.time()
         self._work.write_note(note)
         self.note = note
 
@@ -192,6 +196,7 @@ class StandbyKeeper:
         """Restore a new base, compare it with the old standby if there is one, and make it the standby."""
         if old is not None and old.machine.applied_index < base.stamp.index:
             return  # The span is older than the base.
+        self._work.check_archive(self._archive)
         state = self._work.path / "next"
         try:
             try:

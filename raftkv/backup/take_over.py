@@ -9,7 +9,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,13 +21,17 @@ from raftkv.backup.standby import Standby, note_on
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.config import ServerConfig
 from raftkv.disk import sync_directory
+from raftkv.errors import CorruptionError
 from raftkv.pb import backup_pb2
 from raftkv.pb.backup_pb2 import Position, Stamp, Timeline
 from raftkv.server.startup.restoring import check_free, new_data_dir
+from raftkv.state.machine import StateMachine
 from raftkv.storage.data_dir import FORMAT_FILE
 
 LOCK_S: Final = 60.0
 PAUSE_S: Final = 0.02
+TRUSTED_S: Final = 10.0
+"""A standby that a state machine has closed this recently is not checked again. The new member checks it in any case."""
 
 
 def take_over(
@@ -42,34 +46,40 @@ def take_over(
     """Create the data directory `config.data_dir` from the standby, the archive and the spool, and begin a timeline for
     the new cluster. An interrupted take-over can be repeated.
 
-    `archive` is None if it cannot be reached. `confirm` gets the state that was reached before anything is changed, and
-    raises to cancel the take-over.
+    `archive` is None if it cannot be reached. `confirm` gets the state that was reached, and raises to cancel the
+    take-over. Until then, the standby only advances, as it does in the backup process.
 
     Raises:
         BackupError, StorageError
     """
     check_free(config.data_dir)
-    with _standby_of(work, progress) as standby:
+    with _standby_of(work, progress, keeps_damaged=archive is None) as standby:
         if (note := standby.note) is not None and note.taken_to and Path(note.taken_to, FORMAT_FILE).exists():
             standby.remove()  # Its files are those of the new member.
             raise BackupError(f"this standby was already taken over to {note.taken_to}")
         try:
             spans = [] if archive is None else archive.spans()
+            if archive is not None:
+                work.check_archive(archive)
             if note is None or not note.taken_to:
                 note = _catch_up(archive, spans, work, standby, progress)
         except BackupError as error:
             if archive is None or standby.note is None:
                 raise
             raise BackupError(f"{error}; to use only the standby, add --without-archive") from None
+        revision = note.stamp.revision
+        if note.taken_to:  # The interrupted take-over has shared these files, and might have raised the revision.
+            with closing(StateMachine.open(work.standby)) as machine:
+                revision = machine.revision
         confirm(note.stamp)
         note.taken_to = str(config.data_dir.absolute())
         work.write_note(note)
-        bump = fencing.bump(note.stamp.revision, spans)
+        bump = fencing.bump(revision, note.timeline, spans, time.time())
         with new_data_dir(config) as new:
             _link_or_copy(work.standby, new.state_path)
             cluster_id = fencing.make_cluster(new, bump)
         standby.remove()
-    revision, notes = note.stamp.revision + bump, list(note.notes)
+    revision, notes = revision + bump, list(note.notes)
     if why := _begin_timeline(archive, note, cluster_id, revision):
         notes.append(f"before the new cluster can use this archive, run raftkv backup new-timeline ({why})")
     return Restored(
@@ -78,7 +88,7 @@ def take_over(
 
 
 @contextmanager
-def _standby_of(work: WorkDirectory, progress: Progress) -> Iterator[Standby]:
+def _standby_of(work: WorkDirectory, progress: Progress, *, keeps_damaged: bool) -> Iterator[Standby]:
     """Yield the standby, after the backup process has released it."""
     deadline = time.monotonic() + LOCK_S
     with ExitStack() as locks:
@@ -92,7 +102,7 @@ def _standby_of(work: WorkDirectory, progress: Progress) -> Iterator[Standby]:
                     raise BackupError(f"another process uses the standby in {work.path}: stop it")
                 progress("waiting for the backup process", 0, 1)
                 time.sleep(PAUSE_S)
-        standby = Standby(work)
+        standby = Standby(work, keeps_damaged=keeps_damaged)
         try:
             yield standby
         finally:
@@ -104,7 +114,13 @@ def _catch_up(
 ) -> backup_pb2.Standby:
     """Apply everything that this site can reach to the standby, close it, and return its description."""
     if archive is not None:
-        span, note = span_for(spans, LATEST), standby.note
+        span = span_for(spans, LATEST)
+        if (note := standby.note) is not None and note.timeline.number > span.number:
+            raise BackupError(f"the standby has timeline {note.timeline.number}, of which {archive} has no base")
+        if note is not None and not _is_trusted(note):
+            with suppress(CorruptionError):  # The standby is removed then, and restored below.
+                standby.open()
+        note = standby.note
         if note is None or note.timeline.id != span.timeline.id or note.segment < span.bases[-1].segment:
             with restored(archive, span, LATEST, work.path / "next", progress) as replay:
                 note = note_on(replay, span.bases[-1].number)
@@ -117,11 +133,15 @@ def _catch_up(
         is_new = segment.timeline_id == note.timeline.id and segment.end.index > note.stamp.index
         if is_new and (replay := standby.open()).connects(segment):
             replay.apply(segment, LATEST, "the spool")
-    if not note.is_closed:
+    if not _is_trusted(note):
         standby.open()
     standby.close()
     assert standby.note is not None, "closing keeps the standby"
     return standby.note
+
+
+def _is_trusted(note: backup_pb2.Standby) -> bool:
+    return note.is_closed and 0 <= time.time() - note.closed_at < TRUSTED_S
 
 
 def _link_or_copy(source: Path, target: Path) -> None:

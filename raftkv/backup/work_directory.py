@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.backup.archive import Archive
-from raftkv.backup.errors import Damage
+from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.places import DRAFTS, Directory
 from raftkv.disk import sync_directory
 from raftkv.errors import ConfigError
@@ -67,6 +67,14 @@ class WorkDirectory:
             return self.files.read(NOTE, Standby)
         except Damage:
             return None
+
+    def check_archive(self, archive: Archive) -> None:
+        """Raise BackupError if the standby is from another archive, because it might be the last copy of its cluster."""
+        if (note := self.note()) is not None and not archive.has_had(note.timeline):
+            raise BackupError(
+                f"the standby in {self.path} is not from {archive}, and might be the last copy of its cluster; allowed: "
+                "its own archive (is it mounted?), or an empty work directory"
+            )
 
     def write_note(self, note: Standby) -> None:
         self.files.write(NOTE, note, replaces=True)

@@ -60,6 +60,9 @@ def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> Non
 @flag("--prefix", help="Put back the deleted keys that begin with KEY.")
 @click.option("--from", "archive", default="", metavar="ARCHIVE", help="Read a backup. REVISION can then be a time.")
 @key_file_option
+@click.option("--timeline", type=Integer(minimum=1), help="Timeline of the archive, if several contain the state.")
+@flag("--force", help="Accept the archive of another cluster, and a state that is minutes older than the time.")
+@flag("--with-leases", help="Also put back keys whose lease lives. This revives locks that were released.")
 @flag("--overwrite", help="Also put back the keys whose value has changed.")
 @flag("--dry-run", help="Only show what would be put back.")
 @flag("--yes", help="Do not ask for a confirmation.")
@@ -70,6 +73,9 @@ def revert(
     prefix: bool,
     archive: str,
     key_file: str,
+    timeline: int | None,
+    force: bool,
+    with_leases: bool,
     overwrite: bool,
     dry_run: bool,
     yes: bool,
@@ -77,18 +83,29 @@ def revert(
     """Restore the value that a key had at a revision. An existing key keeps its lease; a deleted one gets none.
 
     With --prefix, the command shows the keys that it would put back, and asks for a confirmation. Keys that were
-    created since the revision stay, and keys whose lease has ended are skipped. The keys are written in many
+    created since the revision stay, and deleted keys that had a lease are skipped. The keys are written in many
     transactions, so repeat the command if it is interrupted.
     """
+    if (timeline or force) and not archive:
+        raise bad_arguments("--timeline and --force are allowed only with --from")
     if prefix:
         from raftkv.cli.backup.reverting import revert_prefix
 
         revert_prefix(
-            settings, *arguments, archive=archive, key_file=key_file, overwrite=overwrite, dry_run=dry_run, yes=yes
+            settings,
+            *arguments,
+            archive=archive,
+            key_file=key_file,
+            timeline=timeline or 0,
+            force=force,
+            overwrite=overwrite,
+            with_leases=with_leases,
+            dry_run=dry_run,
+            yes=yes,
         )
         return
-    if archive or overwrite or dry_run:
-        raise bad_arguments("--from, --overwrite and --dry-run are allowed only with --prefix")
+    if archive or overwrite or with_leases or dry_run:
+        raise bad_arguments("--from, --overwrite, --with-leases and --dry-run are allowed only with --prefix")
     key = os.fsencode(arguments[0])
     revision = Integer(minimum=1, what="a revision").convert(arguments[1], ctx.command.params[0], ctx)
     with caller_of(settings) as caller:

@@ -100,7 +100,7 @@ class Segment(_message.Message):
     def __init__(self, timeline_id: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., stamps: _Optional[_Iterable[_Union[Stamp, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Base(_message.Message):
-    __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version")
+    __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version", "timeline")
     TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
@@ -110,6 +110,7 @@ class Base(_message.Message):
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LOG_BYTES_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
     timeline_id: int
     number: int
     id: int
@@ -119,7 +120,8 @@ class Base(_message.Message):
     segment: int
     log_bytes: int
     cluster_version: int
-    def __init__(self, timeline_id: _Optional[int] = ..., number: _Optional[int] = ..., id: _Optional[int] = ..., parts: _Optional[int] = ..., size_bytes: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., segment: _Optional[int] = ..., log_bytes: _Optional[int] = ..., cluster_version: _Optional[int] = ...) -> None: ...
+    timeline: Timeline
+    def __init__(self, timeline_id: _Optional[int] = ..., number: _Optional[int] = ..., id: _Optional[int] = ..., parts: _Optional[int] = ..., size_bytes: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., segment: _Optional[int] = ..., log_bytes: _Optional[int] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[_Union[Timeline, _Mapping]] = ...) -> None: ...
 
 class Status(_message.Message):
     __slots__ = ("archive", "reported_at", "stored_at", "stored_revision", "restored_at", "restored_revision", "verified_at", "problems", "segment", "base")
@@ -146,7 +148,7 @@ class Status(_message.Message):
     def __init__(self, archive: _Optional[str] = ..., reported_at: _Optional[float] = ..., stored_at: _Optional[float] = ..., stored_revision: _Optional[int] = ..., restored_at: _Optional[float] = ..., restored_revision: _Optional[int] = ..., verified_at: _Optional[float] = ..., problems: _Optional[_Iterable[str]] = ..., segment: _Optional[int] = ..., base: _Optional[int] = ...) -> None: ...
 
 class Standby(_message.Message):
-    __slots__ = ("timeline", "base", "segment", "stamp", "is_closed", "notes", "taken_to")
+    __slots__ = ("timeline", "base", "segment", "stamp", "is_closed", "notes", "taken_to", "closed_at")
     TIMELINE_FIELD_NUMBER: _ClassVar[int]
     BASE_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +156,7 @@ class Standby(_message.Message):
     IS_CLOSED_FIELD_NUMBER: _ClassVar[int]
     NOTES_FIELD_NUMBER: _ClassVar[int]
     TAKEN_TO_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_AT_FIELD_NUMBER: _ClassVar[int]
     timeline: Timeline
     base: int
     segment: int
@@ -161,4 +164,5 @@ class Standby(_message.Message):
     is_closed: bool
     notes: _containers.RepeatedScalarFieldContainer[str]
     taken_to: str
-    def __init__(self, timeline: _Optional[_Union[Timeline, _Mapping]] = ..., base: _Optional[int] = ..., segment: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., is_closed: _Optional[bool] = ..., notes: _Optional[_Iterable[str]] = ..., taken_to: _Optional[str] = ...) -> None: ...
+    closed_at: float
+    def __init__(self, timeline: _Optional[_Union[Timeline, _Mapping]] = ..., base: _Optional[int] = ..., segment: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., is_closed: _Optional[bool] = ..., notes: _Optional[_Iterable[str]] = ..., taken_to: _Optional[str] = ..., closed_at: _Optional[float] = ...) -> None: ...

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
+import time
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import raftkv as library
 from raftkv.backup.archive import Archive
+from raftkv.cli.backup import reverting
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.key_ranges import prefix_end
 from raftkv.state.machine import StateMachine
-from tests.backup.world import EVERYTHING, Result, backing_up, put, raftkv, wait_restored
+from tests.backup.make_archive import KEY
+from tests.backup.world import EVERYTHING, FORMAT_1, Result, backing_up, put, raftkv, wait_restored
 from tests.support import wait_for
 
 
@@ -42,6 +46,40 @@ def test_revert_shows_its_plan_and_puts_back_only_the_missing_keys(caller: Calle
     assert values(caller, b"a/") == {b"a/changed": b"new", b"a/gone": b"v"}
     assert at(caller, "revert", "--prefix", "a/", revision, "--yes", "--overwrite").code == 0
     assert values(caller, b"a/") == {b"a/changed": b"v", b"a/gone": b"v"}
+
+
+def test_revert_revives_a_released_lock_only_on_request(caller: Caller) -> None:
+    revision = put(caller, "c/lock", lease=caller.call(paths.LEASE_GRANT, TTL=600).ID)
+    caller.call(paths.DELETE_RANGE, key=b"c/lock")
+
+    skipped = at(caller, "revert", "--prefix", "c/", revision, "--yes")
+
+    assert (skipped.out.splitlines()[0], values(caller, b"c/")) == ('has a lease "c/lock"', {})
+    assert at(caller, "revert", "--prefix", "c/", revision, "--yes", "--with-leases").code == 0
+    assert values(caller, b"c/") == {b"c/lock": b"v"}
+
+
+def test_revert_needs_force_for_the_archive_of_another_cluster(caller: Caller, tmp_path: Path) -> None:
+    (tmp_path / "key").write_text(KEY.hex())
+    revert = ("revert", "--prefix", "many/", 24, "--from", FORMAT_1, "--key-file", tmp_path / "key", "--dry-run")
+
+    refused, forced = at(caller, *revert), at(caller, *revert, "--force", "--timeline", 1)
+
+    assert (refused.code, forced.code) == (1, 0)
+    assert "has no backup of the cluster" in refused.err
+    assert "revision 24, with every write from before" in forced.err
+
+
+def test_revert_refuses_a_time_long_after_the_end_of_the_archive(
+    caller: Caller, archive: Archive, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+    monkeypatch.setattr(reverting, "time", SimpleNamespace(time=lambda: time.time() + 3600))
+
+    result = at(caller, "revert", "--prefix", "d/", "1m ago", "--from", archive)
+
+    assert "for this time, the archive has only revision" in result.err
 
 
 def test_revert_reads_compacted_keys_from_the_archive(caller: Caller, archive: Archive, tmp_path: Path) -> None:

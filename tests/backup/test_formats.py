@@ -16,9 +16,8 @@ from raftkv.backup.replay import Target
 from raftkv.pb import rpc_pb2
 from raftkv.state.machine import StateMachine
 from tests.backup.make_archive import KEY
-from tests.backup.world import EVERYTHING, Result, keys_at, raftkv
+from tests.backup.world import EVERYTHING, FORMAT_1, Result, keys_at, raftkv
 
-FORMAT_1 = Path(__file__).with_name("format-1")
 OBJECTS = sorted(str(path.relative_to(FORMAT_1)) for path in FORMAT_1.rglob("*") if path.is_file())
 MANY = [b"many/%02d" % number for number in range(20)]
 
@@ -44,15 +43,15 @@ def test_format_1_restores_to_a_revision(revision: int, keys: list[bytes], tmp_p
     assert ([kv.key for kv in found.kvs], found.header.revision) == (keys, revision or 25)
 
 
-@pytest.mark.parametrize(
-    ("flags", "revision", "ttl_s"), [((), 10**12, 0), (("--keep-revision", "--keep-leases"), 3, 600)]
-)
+@pytest.mark.parametrize(("flags", "ttl_s"), [((), 0), (("--keep-revision", "--keep-leases"), 600)])
 def test_a_restore_fences_old_clients_by_default(
-    copy: Path, tmp_path: Path, flags: tuple[str, ...], revision: int, ttl_s: int
+    copy: Path, tmp_path: Path, flags: tuple[str, ...], ttl_s: int
 ) -> None:
     result = backup("restore", copy, "--revision", 3, "--data-dir", tmp_path / "new", "-w", "json", *flags)
 
+    revision = json.loads(result.out)["revision"]
     assert json.loads(result.out)["restored_revision"] == 3
+    assert revision == 3 if flags else revision > 10**11
     with closing(StateMachine.open(tmp_path / "new/state")) as machine:
         assert (machine.revision, list(machine.records.users.users)) == (revision, ["bob"])
         assert [kv.mod_revision for kv in machine.range(EVERYTHING).kvs] == [2, 3]

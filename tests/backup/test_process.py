@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backup import verifying
+from raftkv.backup import shipping, verifying
 from raftkv.backup.archive import Archive, no_progress, segment_name
 from raftkv.backup.errors import BackupError
 from raftkv.backup.places import Directory
@@ -84,6 +84,24 @@ def test_two_processes_share_one_timeline(caller: Caller, archive: Archive, tmp_
 
     assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
     assert (len(archive.spans()), faults_of(archive)) == (1, [])
+
+
+def test_the_spool_is_shipped_after_another_process_has_begun_a_timeline(
+    caller: Caller, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shipping, "LOOK_S", 0.0)
+    archive = Archive(place := Unreliable(tmp_path / "archive"))
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        place.is_working.clear()
+        for number in range(3):
+            revision = put(caller, f"spooled/{number}")
+            wait_for(lambda: board.contact.stamp.revision == revision)  # noqa: B023 - called in this iteration
+        assert raftkv("--endpoints", caller.endpoints[0], "backup", "new-timeline", archive).code == 0
+        place.is_working.set()
+        wait_for(lambda: board.span.number == 2)
+
+    assert archive.span(1).stamp.revision == revision
 
 
 def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:

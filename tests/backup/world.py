@@ -22,6 +22,7 @@ from raftkv.pb import paths, rpc_pb2
 from raftkv.state.auth import THE_NODE
 from tests.support import WAIT_S, wait_for
 
+FORMAT_1 = Path(__file__).with_name("format-1")
 FAST = Options(interval_s=0.05)
 EVERYTHING = rpc_pb2.RangeRequest(key=b"\0", range_end=b"\0")
 

@@ -90,7 +90,7 @@ def restore(
     """Restore ARCHIVE to the data directory of a new cluster with one member. Start it with `raftkv serve`, and the
     other members with --join. The archive is only read.
 
-    Without --revision and --time, the latest state is restored. The revision then jumps by about 10^12, so that
+    Without --revision and --time, the latest state is restored. The revision jumps ahead, so that
     Kubernetes reads all keys again, and new fencing tokens are larger than all earlier ones. Leases run for one more
     TTL, and cannot be renewed.
     """

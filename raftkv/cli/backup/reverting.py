@@ -7,7 +7,9 @@ import json
 import os
 import tempfile
 import time
+from collections.abc import Callable, Iterable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,12 +23,17 @@ from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.options import Settings, wants_json
 from raftkv.errors import Compacted
 from raftkv.pb import paths
+from raftkv.pb.mvcc_pb2 import KeyValue
 
 if TYPE_CHECKING:
     from raftkv.net.caller import Caller
 
 SHOWN_MAX = 20
 """Number of keys that are shown before the confirmation. --dry-run shows all."""
+EARLIER_MAX_S = 180.0
+"""A state from the archive may be this much older than the time that was asked for. An idle cluster needs a minute."""
+
+Planner = Callable[[Iterable[KeyValue]], Plan]
 
 
 def revert_prefix(
@@ -36,7 +43,10 @@ def revert_prefix(
     *,
     archive: str,
     key_file: str,
+    timeline: int,
+    force: bool,
     overwrite: bool,
+    with_leases: bool,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -46,11 +56,15 @@ def revert_prefix(
     if revision == 0 or (revision is None and not archive):
         raise bad_arguments(f'"{when}" is not a revision; allowed: a number from 1 on, or a time with --from ARCHIVE')
     with caller_of(settings) as caller:
+        planner = partial(plan_revert, caller, key, overwrites=overwrite, with_leases=with_leases)
         if archive:
-            revision, plan = _plan_from_archive(caller, key, revision or when, archive, key_file, overwrite)
+            cluster_id = caller.call(paths.RANGE, key=key or b"\0", count_only=True).header.cluster_id
+            revision, plan = _plan_from_archive(
+                planner, key, revision or when, archive, key_file, timeline=timeline, cluster_id=cluster_id, force=force
+            )
         else:
             assert revision is not None
-            plan = _plan_from_history(caller, key, revision, overwrite)
+            plan = _plan_from_history(caller, planner, key, revision)
         if not is_json:
             _show(plan, revision, limit=None if dry_run else SHOWN_MAX)
         written = 0
@@ -61,7 +75,11 @@ def revert_prefix(
                     progress("writing", done, len(plan.steps))
                     written += is_written
     if is_json:
-        keys = {"keys": [step.kv.key for step in plan.steps], "without_lease": plan.without_lease}
+        keys = {
+            "keys": [step.kv.key for step in plan.steps],
+            "without_lease": plan.without_lease,
+            "with_lease": plan.with_lease,
+        }
         encoded = {name: [base64.b64encode(key).decode() for key in found] for name, found in keys.items()}
         click.echo(json.dumps({"revision": revision, **encoded, "changed": plan.changed, "written": written}))
     elif plan.steps and not dry_run:
@@ -72,21 +90,29 @@ def revert_prefix(
         )
 
 
-def _plan_from_history(caller: Caller, prefix: bytes, revision: int, overwrite: bool) -> Plan:
+def _plan_from_history(caller: Caller, planner: Planner, prefix: bytes, revision: int) -> Plan:
     earlier = keys_in(lambda request: caller.call(paths.RANGE, request), prefix, revision)
     try:
-        return plan_revert(caller, prefix, earlier, overwrites=overwrite)
+        return planner(earlier)
     except Compacted:
         raise Failure(f"the cluster has compacted revision {revision}; allowed: --from ARCHIVE") from None
 
 
 def _plan_from_archive(
-    caller: Caller, prefix: bytes, when: int | str, address: str, key_file: str, overwrite: bool
+    planner: Planner,
+    prefix: bytes,
+    when: int | str,
+    address: str,
+    key_file: str,
+    *,
+    timeline: int,
+    cluster_id: int,
+    force: bool,
 ) -> tuple[int, Plan]:
-    from raftkv.backup.archive import Archive
+    from raftkv.backup.archive import Archive, Span
     from raftkv.backup.replay import Target, restored
     from raftkv.backup.restore import span_for
-    from raftkv.backup.times import parse_moment
+    from raftkv.backup.times import parse_moment, shown
     from raftkv.state.auth import THE_NODE
 
     target = Target(revision=when) if isinstance(when, int) else Target(time=parse_moment(when, time.time()))
@@ -94,16 +120,28 @@ def _plan_from_archive(
         closing(Archive.at(address, key_file)) as archive,
         steps_shown() as progress,
         tempfile.TemporaryDirectory(prefix="raftkv-revert-") as scratch,
-        restored(archive, span_for(archive.spans(), target), target, Path(scratch, "state"), progress) as replay,
     ):
-        earlier = keys_in(lambda request: replay.machine.range(request, THE_NODE), prefix, 0)
-        return replay.machine.revision, plan_revert(caller, prefix, earlier, overwrites=overwrite)
+        spans = archive.spans()
+        span = span_for(spans, target, timeline)
+        if not force and all(one.timeline.cluster_id != cluster_id for one in spans if isinstance(one, Span)):
+            raise Failure(f"{archive} has no backup of the cluster {cluster_id:x}; allowed: its archive, or --force")
+        with restored(archive, span, target, Path(scratch, "state"), progress) as replay:
+            reached = f"revision {replay.machine.revision}, with every write from before {shown(replay.complete_at)}"
+            if not force and not target.revision and target.time - replay.complete_at > EARLIER_MAX_S:
+                raise Failure(f"for this time, the archive has only {reached}; allowed: that revision, or --force")
+            progress("", 0, 0)
+            click.echo(f"read from the archive: {reached}", err=True)
+            earlier = keys_in(lambda request: replay.machine.range(request, THE_NODE), prefix, 0)
+            return replay.machine.revision, planner(earlier)
 
 
 def _show(plan: Plan, revision: int, *, limit: int | None) -> None:
     lines = [("overwrite" if step.mod_revision else "put back", step.kv.key) for step in plan.steps[:limit]]
-    for action, key in lines + [("lease ended", key) for key in plan.without_lease[:limit]]:
+    lines += [("lease ended", key) for key in plan.without_lease[:limit]]
+    lines += [("has a lease", key) for key in plan.with_lease[:limit]]
+    for action, key in lines:
         click.echo(f"{action:<12}{goformat.quote(key).decode()}")
     skipped = f", skipped because their lease has ended: {len(plan.without_lease):,}" if plan.without_lease else ""
+    skipped += f", skipped without --with-leases: {len(plan.with_lease):,}" if plan.with_lease else ""
     changed = f", changed since and kept without --overwrite: {plan.changed:,}" if plan.changed else ""
     click.echo(f"keys to put back from revision {revision}: {len(plan.steps):,}{skipped}{changed}")

@@ -62,7 +62,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why="a restore might lack writes, or fail",
             mend="read the log of raftkv backup run",
         )
-    if (state["behind_ms"] or 0) > BEHIND_S * 1000 or not (state["stored_at"] or state["is_running"]):
+    if (state["behind_ms"] or 0) > BEHIND_S * 1000 or not state["stored_at"]:
         lacks = f"the writes of the last {age_in_words(state['behind_ms'] / 1000)}" if state["stored_at"] else "a base"
         yield Finding(
             check="backup",
@@ -70,10 +70,11 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why="these writes would be lost with this site",
             mend=status if state["is_running"] else f"raftkv backup run {state['archive']}",
         )
-    elif (state["unproven_ms"] or 0) > UNPROVEN_S * 1000:
+    elif not state["restored_at"] or state["unproven_ms"] > UNPROVEN_S * 1000:
+        since = f"for {age_in_words(state['unproven_ms'] / 1000)}" if state["restored_at"] else "yet"
         yield Finding(
             check="backup",
-            what=f"no restore of the backup was proven for {age_in_words(state['unproven_ms'] / 1000)}",
+            what=f"no restore of the backup was proven {since}",
             why="an untested backup might not restore, and a take-over would be slow",
             mend=status,
         )

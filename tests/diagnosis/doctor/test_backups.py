@@ -14,12 +14,14 @@ CURRENT = {"archive": "/backups", "reported_at": NOW - 1, "stored_at": NOW - 2, 
         ({}, []),
         ({"problems": ["the disk is full"]}, ["the backup has a problem: the disk is full"]),
         ({"restored_at": NOW - 3 * 3600}, ["no restore of the backup was proven for 3 hours"]),
+        ({"restored_at": 0}, ["no restore of the backup was proven yet"]),
+        ({"stored_at": 0, "restored_at": 0}, ["the backup in /backups lacks a base"]),
         (
             {"reported_at": NOW - 600, "stored_at": NOW - 600, "problems": ["outdated"]},
             ["the backup in /backups lacks the writes of the last 10 minutes"],
         ),
     ],
-    ids=["current", "problem", "unproven", "stopped"],
+    ids=["current", "problem", "unproven", "never proven", "running without a base", "stopped"],
 )
 def test_doctor_judges_the_report_of_a_backup(status: dict[str, object], expected: list[str]) -> None:
     reports = healthy()

@@ -1,0 +1,181 @@
+"""What protects the last copy of a cluster, and the members from a failing backup. No test needs a cluster."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+from raftkv.backup import bases, source, take_over
+from raftkv.backup.archive import Archive, Span, copy_of, expired_name, no_progress, timeline_name
+from raftkv.backup.board import Board, Contact, Options
+from raftkv.backup.errors import BackupError
+from raftkv.backup.places import Directory
+from raftkv.backup.replay import LATEST, restored
+from raftkv.backup.restore import EPOCH, Fencing
+from raftkv.backup.shipping import Shipper
+from raftkv.backup.standby import Standby, note_on
+from raftkv.backup.work_directory import WorkDirectory
+from raftkv.errors import Unavailable
+from raftkv.net.caller import Caller
+from raftkv.pb.backup_pb2 import Position, ReadResponse, Stamp, Status, Timeline
+from tests.backup.make_archive import KEY
+from tests.backup.world import FORMAT_1, Result, caller_at, keys_at, raftkv
+
+
+@pytest.fixture
+def own(tmp_path: Path) -> Archive:
+    (tmp_path / "key").write_text(KEY.hex())
+    archive = Archive(Directory(shutil.copytree(FORMAT_1, tmp_path / "own")), [KEY])
+    archive.place.prepare()
+    return archive
+
+
+@pytest.fixture
+def other(tmp_path: Path) -> Archive:
+    archive = Archive(Directory(tmp_path / "other"), [KEY])
+    archive.place.prepare()
+    return archive
+
+
+@pytest.fixture
+def work(own: Archive, tmp_path: Path) -> WorkDirectory:
+    """A work directory with a standby of `own`."""
+    work = WorkDirectory(tmp_path / "work")
+    with restored(own, own.span(1), LATEST, work.path / "next", no_progress) as replay:
+        note = note_on(replay, 1)
+    Standby(work).replace(note)
+    return work
+
+
+def taken_over(archive: Archive, work: WorkDirectory, *flags: str) -> Result:
+    places = ("--work-dir", work.path, "--data-dir", work.path.with_name("new"))
+    fixed = ("--key-file", work.path.with_name("key"), "--force", "--yes", "--prepare-only", "-w", "json")
+    return raftkv("backup", "take-over", archive, *places, *fixed, *flags)
+
+
+@pytest.mark.parametrize("is_empty", [True, False], ids=["empty", "of another cluster"])
+def test_the_process_refuses_an_archive_that_the_standby_is_not_from(
+    other: Archive, work: WorkDirectory, tmp_path: Path, is_empty: bool
+) -> None:
+    if not is_empty:
+        other.begin_timeline(Timeline(cluster_id=7), 0)
+
+    with caller_at([f"unix://{tmp_path}/none"]) as caller, pytest.raises(BackupError, match="might be the last copy"):
+        Shipper(other, source.Source(caller), work, Board(), Options()).run()
+
+
+@pytest.mark.parametrize("is_related", [True, False])
+def test_an_expired_timeline_counts_only_in_an_archive_with_the_same_origin(
+    own: Archive, other: Archive, is_related: bool
+) -> None:
+    first = own.timeline(1)
+    other.begin_timeline(first if is_related else Timeline(cluster_id=first.cluster_id, founder=7), 1)
+    other.write(expired_name(2, 1), b"")
+
+    assert other.has_had(first) == is_related
+
+
+def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work: WorkDirectory) -> None:
+    note = work.note()
+    note.timeline.id += 1
+    work.write_note(note)
+
+    result = taken_over(own, work)
+
+    assert (result.code, work.note()) == (1, note)
+    assert "--without-archive" in result.err
+
+
+def test_a_take_over_does_not_go_back_to_an_earlier_timeline(own: Archive, work: WorkDirectory) -> None:
+    note = work.note()
+    note.timeline.CopyFrom(own.begin_timeline(note.timeline, 1))
+    work.write_note(note)
+
+    assert "the standby has timeline 2" in taken_over(own, work).err
+    assert work.note() == note
+
+
+def test_a_take_over_checks_an_old_standby_and_replaces_it_only_from_the_archive(
+    own: Archive, work: WorkDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(take_over, "TRUSTED_S", 0.0)
+    data = work.standby / "data.mdb"
+    with data.open("r+b") as file:
+        start = file.read(1 << 20)
+        file.seek(0)
+        file.write(start.replace(b"many/07", b"many/0x"))
+
+    assert (taken_over(own, work, "--without-archive").code, data.exists()) == (1, True)
+    assert json.loads(taken_over(own, work).out)["restored_revision"] == 25
+
+
+@pytest.mark.parametrize("fate", ["missing", "damaged", "retired key"])
+def test_a_restore_does_not_need_the_object_of_the_timeline(own: Archive, tmp_path: Path, fate: str) -> None:
+    name, timeline = timeline_name(1), copy_of(own.timeline(1))
+    own.place.delete(name)
+    if fate == "damaged":
+        own.place.put(name, b"rot")
+    elif fate == "retired key":
+        Archive(own.place, [bytes(32)]).write(name, timeline)
+
+    assert keys_at(own, tmp_path / "state").header.revision == 25
+    assert bool(own.span(1).damage) == (fate != "retired key")
+
+
+@pytest.mark.parametrize("first", [1, 10**15], ids=["new cluster", "ahead of the clock"])
+def test_a_second_restore_begins_above_what_the_first_can_have_reached(first: int) -> None:
+    now = EPOCH + 10**8
+    timeline = Timeline(stamp=Stamp(end=now, revision=first))
+    spans = [Span(timeline=timeline, end=Position(), stamp=timeline.stamp, status=Status())]
+
+    one, two = (Fencing().bump(first, timeline, spans, now + later_s) for later_s in (60, 3660))
+
+    assert one >= 10**11
+    assert two > one + 3600 * 100_000
+
+
+@pytest.mark.parametrize(("is_writable", "downloads"), [(True, 1), (False, 0)])
+def test_a_failing_base_is_not_downloaded_again_at_once(
+    other: Archive, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_writable: bool, downloads: int
+) -> None:
+    def connect() -> NoReturn:
+        calls.append(None)
+        raise BackupError("no snapshot")
+
+    calls: list[None] = []
+    monkeypatch.setattr(bases, "RETRY_MIN_S", 3600.0)
+    timeline = other.begin_timeline(Timeline(), 0)
+    board = Board(span=other.span(1), contact=Contact(timeline.id, "", Stamp(), 0))
+    keeper = bases.BaseKeeper(other, connect, tmp_path / "upload.db", board, Options())
+    if not is_writable:
+        (tmp_path / "other/.drafts").rmdir()
+
+    for _ in range(3):
+        with pytest.raises(BackupError):
+            keeper.step()
+
+    assert len(calls) == downloads
+
+
+def test_a_gap_is_accepted_only_after_a_silent_member_was_asked_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def ask(_caller: Caller, endpoint: str, *_request: object) -> ReadResponse:
+        if endpoint.endswith("silent"):
+            raise Unavailable("no response")
+        return ReadResponse(founder=1, is_compacted=True)
+
+    monkeypatch.setattr(source, "ask", ask)
+    kinds = []
+    with caller_at([f"unix://{tmp_path}/compacted", f"unix://{tmp_path}/silent"]) as caller:
+        members = source.Source(caller)
+        for _ in range(3):
+            with pytest.raises(BackupError) as raised:
+                members.read(Timeline(founder=1), Position(), 0)
+            kinds.append(raised.type)
+
+    assert kinds == [BackupError, BackupError, source.Gap]
