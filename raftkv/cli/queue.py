@@ -30,6 +30,10 @@ CELL_CHARACTERS_MAX: Final = 60
 ROWS_AT_A_TIME: Final = 1000
 """A long list is printed in parts of this size, so that it needs little memory."""
 CONCURRENT_CHANGES: Final = 32
+HOW_TO_FIND: Final = (
+    "queues are not registered, but this shows the keys of their jobs: "
+    "raftkv get '' --prefix --keys-only | grep -E '/(jobs|jobs.delayed|failed)/'"
+)
 
 COUNT_EXAMPLES = "raftkv queue count mails\n"
 LIST_EXAMPLES = """
@@ -55,17 +59,19 @@ queue = LazyGroup(
 
 
 @queue.subcommand("count", "Count the jobs of a queue by state.", examples=COUNT_EXAMPLES)
-@takes("QUEUE", "queue count takes the name of one queue")
+@takes("QUEUE", f"queue count takes the name of one queue; {HOW_TO_FIND}")
 def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay."""
     is_json = wants_json(settings)
     with _opened(settings, arguments[0]) as jobs:
         counts = jobs.counts()
     click.echo(json.dumps(counts) if is_json else ", ".join(f"{count} {state}" for state, count in counts.items()))
+    if not any(counts.values()):
+        click.echo(f'the queue "{arguments[0]}" is empty, or its name is wrong; {HOW_TO_FIND}', err=True)
 
 
 @queue.subcommand("list", "List the jobs of a queue.", examples=LIST_EXAMPLES)
-@takes("QUEUE", "queue list takes the name of one queue")
+@takes("QUEUE", f"queue list takes the name of one queue; {HOW_TO_FIND}")
 @click.option("--state", type=STATE, help="List only the jobs that are waiting, running, delayed or failed.")
 @click.option("--limit", type=Integer(), default=100, show_default=True, help="Maximum number of jobs; 0: no limit.")
 def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState | None, limit: int) -> None:

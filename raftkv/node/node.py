@@ -50,6 +50,7 @@ from raftkv.node.events import (
     TieBreakerRead,
 )
 from raftkv.node.hashes import Hashes
+from raftkv.node.health.distance_log import DistanceLog
 from raftkv.node.health.fast_failover import FastFailover
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.health.health import Health
@@ -162,6 +163,7 @@ class Node:
         self._fast_failover = FastFailover(raft, self.inbox)
         self._tick_s = config.tick_s
         self._round_trips_s: dict[NodeId, float] = {}
+        self._distance_log = DistanceLog(raft.configured_timeout_ticks * config.tick_s)
         self.tie_breaker = TieBreaker(
             raft, self.inbox, tie_breaker, call_s=config.tie_breaker_call_s, read_s=config.tie_breaker_read_s
         )
@@ -509,8 +511,10 @@ class Node:
                 self._raft.message_progressed(node)
                 if node == self._raft.leader:
                     self._requests.retry_timer.postpone()
-            case RoundTripMeasured(node, round_trip_s):
+            case RoundTripMeasured(node, round_trip_s, lasting_s):
                 self._set_round_trip(node, round_trip_s)
+                if node not in self._raft.membership.learners:
+                    self._distance_log.measured(self.name_of(node), lasting_s)
             case PeerLost(node, reason):
                 self._set_round_trip(node, 0.0)
                 self.flight.peer_lost(node, reason)
@@ -615,7 +619,6 @@ class Node:
             self._cut_off(state.is_cut_off)
             if dataclasses.replace(before, is_cut_off=state.is_cut_off) == state:
                 return
-        name = self.name_of(state.leader)
         self.flight.leader_changed(state)
         self._leader_change.set()
         self._leader_change = asyncio.Event()
@@ -625,7 +628,11 @@ class Node:
             log.log(level, "no leader at term %d; this node: %s", state.term, state.role.value)
             return
         self.leader_changes += state.leader != before.leader
-        log.info("%s is the leader at term %d; this node: %s", name, state.term, state.role.value)
+        if state.leader == self._raft.node_id:
+            log.info("this node is the leader at term %d", state.term)
+        else:
+            name = self.name_of(state.leader)
+            log.info("%s is the leader at term %d; this node: %s", name, state.term, state.role.value)
         self._requests.leader_known()
 
     @property

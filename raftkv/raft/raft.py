@@ -215,6 +215,11 @@ class Raft:
         elif node == state.leader and not state.leader_gone:
             state.record_leader_contact()
 
+    @property
+    def configured_timeout_ticks(self) -> int:
+        """The election timeout before it is adapted to the network."""
+        return self._state.config.election_timeout_ticks
+
     def set_round_trip(self, ticks: int) -> None:
         """Report the longest round trip to another voter. The election timeout is at least a few round trips."""
         self._state.election_timeout.set_round_trip(ticks)

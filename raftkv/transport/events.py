@@ -45,6 +45,8 @@ class RoundTripMeasured:
 
     node: NodeId
     round_trip_s: float
+    lasting_s: float = 0.0
+    """The shortest round trip of several seconds of pings, which a busy host does not lengthen; 0 until it is known."""
 
 
 @immutable

@@ -27,6 +27,8 @@ from raftkv.transport.tcp_info import tcp_info
 PING_EVERY_S: Final = 1.0
 SAMPLES_KEPT: Final = 3
 """The round trip is the shortest of this many samples, because a node that stalls for a moment answers a ping late."""
+LASTING_SAMPLES: Final = 8
+"""A round trip counts as lasting if this many samples in a row were at least as long."""
 ROUND_TRIP_MAX_S: Final = 2.0
 PROGRESS_EVERY_S: Final = 0.03
 SLOW_AFTER_REPORTS: Final = 4
@@ -54,6 +56,8 @@ class Pace:
         self._report = report
         self._is_mutual = is_mutual
         self._samples_s: deque[float] = deque(maxlen=SAMPLES_KEPT)
+        self._lasting_samples_s = deque([0.0], maxlen=LASTING_SAMPLES)
+        self._lasting_s = 0.0
         self._pinged_at: float | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._reported_at: float | None = None
@@ -108,6 +112,7 @@ class Pace:
     def _measured(self, sample_s: float) -> None:
         self._pinged_at = None
         self._samples_s.append(sample_s)
+        self._lasting_samples_s.append(sample_s)
         self._path_s = min(self._samples_s)
         self._publish()
         pause_s = PING_EVERY_S if len(self._samples_s) == SAMPLES_KEPT else 0.0
@@ -125,9 +130,10 @@ class Pace:
         """Report the round trip if it has changed."""
         least_s = SLOW_ROUND_TRIP_S if self.is_slow else 0.0
         round_trip_s = round(min(max(self._path_s, least_s), ROUND_TRIP_MAX_S), 2)
-        if round_trip_s != self.round_trip_s:
-            self.round_trip_s = round_trip_s
-            self._report(RoundTripMeasured(self._node, round_trip_s))
+        lasting_s = round(min(*self._lasting_samples_s, ROUND_TRIP_MAX_S), 2)
+        if (round_trip_s, lasting_s) != (self.round_trip_s, self._lasting_s):
+            self.round_trip_s, self._lasting_s = round_trip_s, lasting_s
+            self._report(RoundTripMeasured(self._node, round_trip_s, lasting_s))
         if not self.is_slow and self._slow_until > -math.inf:
             self._slow_until = -math.inf
             self._limit_unsent(0)

@@ -56,6 +56,15 @@ def test_list_prints_one_line_for_each_job(call: Command, name: str) -> None:
     assert call("count", name).out == b"1 waiting, 0 running, 1 delayed, 2 failed\n"
 
 
+def test_a_missing_or_unknown_name_gets_a_hint_on_stderr(call: Command, name: str) -> None:
+    unknown = call("count", "typo")
+
+    assert (unknown.code, unknown.out) == (0, b"0 waiting, 0 running, 0 delayed, 0 failed\n")
+    assert b"queues are not registered" in unknown.err
+    assert b"queues are not registered" in call("list").err
+    assert call("count", name).err == b""
+
+
 def test_list_says_when_its_limit_hides_jobs(call: Command, name: str) -> None:
     outcome = call("list", name, "--limit", "1", "-w", "json")
 

@@ -322,6 +322,8 @@ def _existing(text: str, what: str) -> Path:
     """Return the path of an existing file, or raise Failure with the error message of etcdctl."""
     path = Path(text)
     if not path.is_file():
+        if text == "-":
+            raise Failure("a snapshot cannot be read from stdin; allowed: the name of an uncompressed file")
         reason = "not a regular file" if path.exists() else "no such file or directory"
         reason = "is a directory" if path.is_dir() else reason
         raise Failure(f"{what} {text}: {reason}")

@@ -208,7 +208,7 @@ def status(as_json: bool, cluster: LocalCluster) -> None:
 @cluster_option
 def kill(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Kill nodes with SIGKILL. NODE can be the word leader, also for stop, pause and restart."""
-    cluster.kill(*_nodes(cluster, names))
+    cluster.kill(*_nodes(cluster, names, "killing"))
 
 
 @local.command()
@@ -216,7 +216,7 @@ def kill(names: tuple[str, ...], cluster: LocalCluster) -> None:
 @cluster_option
 def stop(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Stop nodes with SIGTERM. A leader transfers its leadership before it stops."""
-    cluster.stop(*_nodes(cluster, names))
+    cluster.stop(*_nodes(cluster, names, "stopping"))
 
 
 @local.command()
@@ -224,7 +224,7 @@ def stop(names: tuple[str, ...], cluster: LocalCluster) -> None:
 @cluster_option
 def pause(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Pause nodes with SIGSTOP. A paused node keeps its connections open, but does not respond."""
-    cluster.pause(*_nodes(cluster, names))
+    cluster.pause(*_nodes(cluster, names, "pausing"))
 
 
 @local.command()
@@ -242,16 +242,20 @@ def restart(names: tuple[str, ...], cluster: LocalCluster) -> None:
     """Restart nodes, and keep their data. Without NODE, start all nodes that are stopped."""
     absent = [name for name in cluster.names if cluster.pid(name) is None]
     if names:
-        cluster.restart(*_nodes(cluster, names))
+        cluster.restart(*_nodes(cluster, names, "restarting"))
     elif absent:
         cluster.start(absent)
     else:
         raise click.ClickException("all nodes are running; name those to restart: " + " ".join(cluster.names))
 
 
-def _nodes(cluster: LocalCluster, names: tuple[str, ...]) -> list[str]:
-    """Replace the word `leader` by the leader's name."""
-    return list(dict.fromkeys(cluster.wait_for_leader() if name == "leader" else name for name in names))
+def _nodes(cluster: LocalCluster, names: tuple[str, ...], verb: str) -> list[str]:
+    """Replace the word `leader` by the leader's name, and print this name on stderr."""
+    if "leader" in names:
+        leader = cluster.wait_for_leader()
+        click.echo(f"{verb} {leader}, the leader", err=True)
+        names = tuple(leader if name == "leader" else name for name in names)
+    return list(dict.fromkeys(names))
 
 
 def _signed_in(cluster: LocalCluster) -> AbstractContextManager[None]:

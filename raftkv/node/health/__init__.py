@@ -2,5 +2,6 @@
 
 - `health.py` and `watchdogs.py` decide whether this node is healthy enough to lead.
 - `fast_failover.py` starts an election soon after the leader's process has died.
+- `distance_log.py` logs that a long round trip has made the election timeout longer.
 - `flight_record.py` records elections and failures, for `raftkv why`.
 """

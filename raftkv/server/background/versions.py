@@ -74,7 +74,8 @@ class ClusterVersion:
         while not self._node.stopped.done():
             present = self._present()
             if present != before:
-                log.info("cluster version raised to %d, which all members support", present)
+                verb = "raised to" if before > FIRST_VERSION else "is"  # A new cluster was not upgraded.
+                log.info("cluster version %s %d, which all members support", verb, present)
                 before = present
             if present >= CLUSTER_VERSION:
                 return

@@ -87,10 +87,11 @@ def exported(sealed: Iterable[bytes]) -> Iterator[bytes]:
     yield digest.digest()
 
 
-def read_export(path: Path, *, skip_hash_check: bool = False) -> Export:
+def read_export(path: Path, *, skip_hash_check: bool = False, suggests_skipping: bool = True) -> Export:
     """Compare a whole saved file with the digest at its end, and return a description of the content.
 
     With `skip_hash_check`, a wrong or missing digest is accepted, so a data file from a data directory can be used.
+    Without `suggests_skipping`, no error names the flag for this.
 
     Raises:
         CorruptionError: the file is truncated, altered, or not a snapshot of raftkv.
@@ -107,7 +108,8 @@ def read_export(path: Path, *, skip_hash_check: bool = False) -> Export:
         has_digest = size % _BLOCK_BYTES == DIGEST_BYTES
         if not skip_hash_check:
             if not has_digest:
-                raise CorruptionError(f"{path}: snapshot missing hash but --skip-hash-check=false: it is truncated")
+                flag = " but --skip-hash-check=false" if suggests_skipping else ""
+                raise CorruptionError(f"{path}: snapshot missing hash{flag}: it is truncated")
             _check_digest(file, path, size - DIGEST_BYTES)
         if magic == bbolt_file.MAGIC:
             return Export(path, size, is_sealed=False, is_of_etcd=True)

@@ -46,7 +46,7 @@ def snapshot_status(path: Path, *, progress: Callable[[str], object] = str) -> S
         CorruptionError: the file is truncated, altered, or not a snapshot of raftkv.
         StorageError: the file cannot be read.
     """
-    is_of_etcd = read_export(path).is_of_etcd
+    is_of_etcd = read_export(path, suggests_skipping=False).is_of_etcd
     with disk_errors(f"cannot read {path}"):
         size = path.stat().st_size // 512 * 512
         if is_of_etcd:

@@ -181,6 +181,8 @@ def test_snapshot_commands_name_unusual_files_as_such(raftkv, dead_endpoint, tmp
 
     assert b"is compressed with gzip" in raftkv("snapshot", "status", str(tmp_path / "backup.gz")).err
     assert b"not a regular file" in raftkv("snapshot", "status", "/dev/null").err
+    for command in ("status", "restore"):
+        assert b"cannot be read from stdin" in raftkv("snapshot", command, "-").err
     assert b"or - for stdout" in raftkv("--endpoints", dead_endpoint, "snapshot", "save", "/dev/null").err
 
 

@@ -54,7 +54,9 @@ def test_a_cluster_is_started_broken_healed_and_stopped_by_shell_commands(run: R
     assert states(run) == {"n1": "running", "n2": "running", "n3": "running"}
     assert "leader" in run("status").stdout
     assert run("logs", "n1", "-n", "1").stdout.startswith("n1 | ")
-    assert run("kill", "leader").returncode == 0
+    killed = run("kill", "leader")
+    assert (killed.returncode, killed.stdout) == (0, "")
+    assert killed.stderr in [f"killing n{number}, the leader\n" for number in (1, 2, 3)]
     assert sorted(states(run).values()) == ["killed", "running", "running"]
 
     assert run("down").returncode == 0

@@ -254,8 +254,9 @@ def test_restoring_a_truncated_snapshot_is_refused(small: Path, tmp_path: Path) 
             (False, True) if size <= len(data) // 2 else (False,)
         ):  # The data themselves are truncated.
             assert isinstance(refused(path, tmp_path, skip_hash_check=skip_hash_check), StorageError), size
-        with pytest.raises(CorruptionError):
+        with pytest.raises(CorruptionError) as refusal:
             snapshot_status(path)
+        assert "--skip-hash-check" not in str(refusal.value)
 
 
 def test_restoring_an_altered_snapshot_is_refused(small: Path, tmp_path: Path) -> None:
