@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 Addresses = list[tuple[int, Any]]
 """Address families and socket addresses, in the order in which they should be tried."""
 
+THREAD_NAME: Final = "raftkv-lookup"
 _IP_ADDRESS: Final = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
 
 _lookups: dict[tuple[str, int], _Lookup] = {}
@@ -66,7 +67,7 @@ class _Lookup:
         self.valid_until = math.inf
         self.result: Future[Addresses] = Future()
         self.result.set_running_or_notify_cancel()
-        threading.Thread(target=self._run, args=(host, port), name="raftkv-lookup", daemon=True).start()
+        threading.Thread(target=self._run, args=(host, port), name=THREAD_NAME, daemon=True).start()
 
     def _run(self, host: str, port: int) -> None:
         began = time.monotonic()

@@ -419,8 +419,30 @@ kv.close()
 """
 
 
+SLOW_LOOKUP = """
+import os, socket, sys, time, raftkv
+look_up, ended = socket.getaddrinfo, []
+socket.getaddrinfo = lambda *args, **options: (time.sleep(0.5), ended.append(1), look_up(*args, **options))[2]
+with raftkv.connect(sys.argv[1]) as kv:
+    try:
+        kv.get("k", timeout=0.2)
+    except raftkv.RequestError:
+        child = os.fork()
+        if not child:
+            os._exit(0 if ended else 1)
+        print(os.waitpid(child, 0)[1])
+"""
+
+
+def test_a_fork_waits_for_a_slow_lookup() -> None:
+    command = [sys.executable, "-c", SLOW_LOOKUP, f"localhost:{free_port()}"]
+    done = subprocess.run(command, timeout=60, capture_output=True, text=True, check=False)
+    assert done.stdout == "0\n", done.stderr
+
+
 def test_a_fork_while_a_client_looks_up_a_host_name_does_not_hang() -> None:
-    command = [sys.executable, "-c", RESOLVING, f"localhost:{free_port()}"]
+    # The program's own thread might still run, of which Python warns from 3.12 on.
+    command = [sys.executable, "-Wignore::DeprecationWarning", "-c", RESOLVING, f"localhost:{free_port()}"]
     done = subprocess.run(command, timeout=60, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "unreachable\n" * 2, "")
 

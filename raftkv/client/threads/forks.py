@@ -9,7 +9,10 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final, Protocol
 
+from raftkv.net.lookup import THREAD_NAME
+
 GONE_S: Final = 2.0
+LOOKUP_S: Final = 30.0
 
 
 class Parkable(Protocol):
@@ -42,6 +45,10 @@ def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
         threads = threading.enumerate()
         for one in parked:
             one.park()
+        for thread in threading.enumerate():
+            if thread.name == THREAD_NAME and thread.is_alive():  # It might hold a lock of the resolver.
+                threads.append(thread)
+                thread.join(LOOKUP_S)
         for thread in threads:
             if not thread.is_alive():
                 wait_until_gone(thread)
