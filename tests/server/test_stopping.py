@@ -213,6 +213,8 @@ def test_a_write_error_of_the_state_stops_the_node_with_one_line(servers: Server
     """The log is preallocated, so only the file of the state must grow."""
     serving = servers.start().ready()
     api = Api(serving.endpoint)
+    # The index in memory counts as a file, too, so it must exist first.
+    wait_for(lambda: '"format": 2' in (serving.data_dir / "raftkv.json").read_text(), "the move of the index")
     limit = 32 << 20  # More than a segment of the log, and less than what follows.
     resource.prlimit(serving.process.pid, resource.RLIMIT_FSIZE, (limit, resource.RLIM_INFINITY))
     acknowledged = []

@@ -25,7 +25,7 @@ def lies_path(data_path: Path) -> Path:
 
 def lie() -> None:
     open_file = OsFileSystem.open
-    OsFileSystem.open = lambda self, path, *, create=False, is_synced=False: open_file(self, path, create=create)
+    OsFileSystem.open = lambda self, path, *, is_synced=False, **options: open_file(self, path, **options)
     OsFileSystem.sync = lambda self, handle: None
     OsFileSystem.sync_dir = lambda self, path: None
     StoreLimits.__init__.__kwdefaults__["commit_interval_s"] = NEVER_S

@@ -18,7 +18,7 @@ import lmdb
 
 from raftkv.disk import PinnedDirectory, disk_errors, sync_directory
 from raftkv.durations import Durations
-from raftkv.errors import CorruptionError, DataDirError, DiskFullError, RequestError
+from raftkv.errors import CorruptionError, DataDirError, DiskFullError, RequestError, StorageError
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import Entry, Membership, SnapshotMeta
 from raftkv.state.auth import NOBODY, Caller
@@ -333,7 +333,10 @@ class StateMachine:
         The LMDB transaction is aborted, so all entries since the last commit are applied again. A full map is enlarged.
         For a full disk, `error` is raised again.
         """
-        self._store.abort()
+        try:
+            self._store.abort()
+        except StorageError as failure:
+            raise StorageError(f"{error}; then: {failure}") from failure
         if isinstance(error, lmdb.MapFullError):
             self._store.environment.grow()
         self._replay_unflushed()
