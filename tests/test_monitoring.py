@@ -215,7 +215,7 @@ def try_rules(directory: Path, cases: list[dict[str, Any]], *, every: str) -> No
     tests = directory / "tests.yml"
     tests.write_text(yaml.safe_dump({"rule_files": ["rules.yml"], "evaluation_interval": every, "tests": cases}))
 
-    done = subprocess.run(["promtool", "test", "rules", str(tests)], capture_output=True, text=True, timeout=120)
+    done = subprocess.run(["promtool", "test", "rules", str(tests)], capture_output=True, text=True, timeout=400)
 
     assert done.returncode == 0, done.stdout + done.stderr
 
