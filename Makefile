@@ -29,7 +29,7 @@ compiled: $(STAMP)
 
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 
-test: compiled ## Test every package and one failover, in five to six minutes
+test: compiled ## Test every package and one failover, in about six minutes
 	$(PYTEST) -m "not long" $(ARGS)
 
 test-long: compiled ## Run the other tests, which take minutes each or hundreds of rounds
