@@ -130,9 +130,11 @@ def wait_until_quiet(cluster: LocalCluster) -> None:
 
 
 def memory_bytes(pid: int) -> tuple[int, int]:
-    """Return the size of the memory that a process has allocated itself, and the size of its pages of mapped files."""
+    """Return the size of the memory that a process has allocated itself, and the size of its pages of mapped files.
+    The first includes files in memory, such as a node's index, because the kernel cannot free them.
+    """
     fields = smaps_rollup(_lines(f"/proc/{pid}/smaps_rollup"))
-    own = fields.get("Anonymous", 0)
+    own = fields.get("Anonymous", 0) + fields.get("Pss_Shmem", 0)
     return own, fields.get("Rss", 0) - own
 
 
