@@ -18,6 +18,7 @@ from typing import TypeVar
 import pytest
 
 import raftkv
+from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from tests.client.fakes import own_transport_only
 from tests.client.test_lease import TTL_S, revoke, wait_for_count
 from tests.docs.page import ROOT, Page
@@ -154,6 +155,21 @@ def test_a_waiting_client_that_loses_its_lease_never_gets_the_lock(kv: raftkv.Cl
         waiting.join(WAIT_S)
         assert len(raised) == 1
         assert queued(kv, name) == 1
+
+
+def test_a_lease_that_ends_just_after_its_key_was_queued_is_reported_as_lost(
+    kv: raftkv.Client, endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    turn = KeyQueue.turn
+
+    async def turn_without_lease(queue: KeyQueue, place: QueueEntry) -> QueueEntry | None:
+        await asyncio.to_thread(revoke, endpoint, place.lease)
+        return await turn(queue, place)
+
+    monkeypatch.setattr(KeyQueue, "turn", turn_without_lease)
+
+    with pytest.raises(raftkv.LeaseLost):
+        kv.lock(name, ttl=60).acquire()
 
 
 def test_locks_can_share_a_lease_that_outlives_them(kv: raftkv.Client, name: str) -> None:

@@ -27,7 +27,16 @@ from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, to_
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.transaction import Condition
-from raftkv.errors import Cancelled, DeadlineExceeded, LeaseLost, Outcome, RequestError, Unavailable, Unreachable
+from raftkv.errors import (
+    Cancelled,
+    DeadlineExceeded,
+    LeaseLost,
+    NotFound,
+    Outcome,
+    RequestError,
+    Unavailable,
+    Unreachable,
+)
 
 NO_ANSWER: Final = "no server answered"
 
@@ -267,10 +276,18 @@ class AsyncQueueMember:
         await lease.start()
         await self._delete_left_behind(self._timeout)
         first: QueueEntry | None = None
+        has_entered = False
         while first is None:  # Enter the queue again if another client has deleted the key.
             self._place = None
             self._entering = asyncio.ensure_future(self._queue.enter(lease, value))
-            place, current = await lease.while_ours(asyncio.shield(self._entering))
+            try:
+                place, current = await lease.while_ours(asyncio.shield(self._entering))
+            except NotFound:
+                if has_entered:  # The key has ended with the lease, before a renewal could notice this.
+                    lease.validity.end("the server reports that it expired or was revoked", is_lost=True)
+                    lease.require()
+                raise
+            has_entered = True
             self._place = place
             if current != value:
                 await lease.while_ours(self._queue.set_value(place, lease, value))
