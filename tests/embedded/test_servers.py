@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -93,5 +93,9 @@ def test_the_workers_of_uvicorn_count_requests_together(home: Path, environment:
 def children_of(process: subprocess.Popen[bytes]) -> set[int]:
     """The workers of a server, without the member, which one of them or the server itself has started."""
     found = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
-    commands = {int(pid): Path(f"/proc/{pid}/cmdline") for pid in found}
-    return {pid for pid, command in commands.items() if b"raftkv.embedded" not in command.read_bytes()}
+    workers = set()
+    for pid in found:
+        with suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
+            if b"raftkv.embedded" not in Path(f"/proc/{pid}/cmdline").read_bytes():
+                workers.add(int(pid))
+    return workers
