@@ -135,8 +135,10 @@ async def test_a_random_stream_equals_range_or_ends_because_of_a_compaction(one:
 
     for _ in range(20):
         await submit(one, *(change() for _ in range(60)))
-    endings = set()
-    for _ in range(15):
+    endings = []
+    # The number of messages depends on the speed of the host, so the seed does not decide how a stream ends.
+    while len(endings) < 15 or len(set(endings)) < 2:
+        assert len(endings) < 500, f"every stream ended as {endings[0]}"
         first, last = sorted(chance.sample(keys, 2))
         request = rpc.RangeRequest(
             key=chance.choice([b"\0", first]),
@@ -152,17 +154,16 @@ async def test_a_random_stream_equals_range_or_ends_because_of_a_compaction(one:
                 async for raw in messages:
                     whole.MergeFrom(rpc.RangeStreamResponse.FromString(raw).range_response)
                     await submit(one, change(), change())
-                    if chance.random() < 0.2:
-                        lowest = max(one.machine.compact_revision + 1, request.revision - 20)
+                    lowest = max(one.machine.compact_revision + 1, request.revision - 20)
+                    if chance.random() < 0.2 and lowest <= one.machine.revision:
                         await submit(one, compact(chance.randint(lowest, one.machine.revision)))
         except Compacted:
-            endings.add("compacted")
+            endings.append("compacted")
             assert one.machine.compact_revision > request.revision
             assert list(whole.kvs) == list(expected.kvs[: len(whole.kvs)])
         else:
-            endings.add("complete")
+            endings.append("complete")
             assert whole == expected, request
-    assert endings == {"complete", "compacted"}
 
 
 async def test_messages_are_bounded_in_bytes_for_short_long_and_cached_values(one: Member) -> None:
