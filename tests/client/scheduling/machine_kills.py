@@ -117,6 +117,8 @@ def run_through_kills(cluster: LocalCluster, *, kills: int, seed: int) -> Runs:
         finally:
             for machine in machines:
                 machine.kill_workers()
+        # Until then, the last request of a killed worker could still add or finish a job.
+        wait_for(lambda: not kv.leases(), "end of the workers' leases")
         queue = kv.queue("jobs")
         while queue.count():
             do(kv, queue.get(timeout=PROGRAM_S))

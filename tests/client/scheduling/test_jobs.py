@@ -31,7 +31,9 @@ def name() -> str:
 
 
 @pytest.mark.long
-def test_one_worker_takes_jobs_in_order(kv: raftkv.Client, name: str) -> None:
+def test_one_worker_takes_jobs_in_order(kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # After a stall, the jobs that were claimed in advance would return to the queue, and later ones would overtake them.
+    monkeypatch.setattr("raftkv.client.scheduling.worker.HOLD_S", WAIT_S)
     queue = kv.queue(name)
     added = [queue.put(str(number)) for number in range(250)]
 
@@ -123,10 +125,10 @@ def test_a_job_returns_when_its_worker_ends(kv: raftkv.Client, name: str) -> Non
 def test_the_jobs_of_a_forgotten_queue_object_return(kv: raftkv.Client, name: str) -> None:
     kv.queue(name).put("render")
 
-    kv.queue(name, ttl=1).get(timeout=WAIT_S)
+    attempt = kv.queue(name, ttl=1).get(timeout=WAIT_S).attempt  # Above 1 if a stall has outlasted the first lease.
     gc.collect()
 
-    assert kv.queue(name).get(timeout=WAIT_S).attempt == 2
+    assert kv.queue(name).get(timeout=WAIT_S).attempt == attempt + 1
 
 
 def test_the_writes_of_a_job_take_effect_once(kv: raftkv.Client, name: str) -> None:

@@ -60,5 +60,5 @@ def test_shared_work_continues_after_an_outage(tmp_path: Path) -> None:
                 ends.set()
                 kv.queue("jobs").put("after the outage", timeout=PROGRAM_S)
                 assert jobs.get(timeout=PROGRAM_S) == "after the outage"
-        for thread in threads:
-            thread.join(PROGRAM_S)
+            for thread in threads:  # The worker still needs the client to finish its job.
+                thread.join(PROGRAM_S)
