@@ -420,17 +420,26 @@ kv.close()
 
 
 SLOW_LOOKUP = """
-import os, socket, sys, time, raftkv
-look_up, ended = socket.getaddrinfo, []
-socket.getaddrinfo = lambda *args, **options: (time.sleep(0.5), ended.append(1), look_up(*args, **options))[2]
+import contextlib, os, socket, sys, threading, time, raftkv
+look_up, begun, forking, ended = socket.getaddrinfo, threading.Event(), threading.Event(), threading.Event()
+
+def look_up_slowly(*args, **options):
+    begun.set()
+    forking.wait()
+    time.sleep(0.3)
+    ended.set()
+    return look_up(*args, **options)
+
+socket.getaddrinfo = look_up_slowly
 with raftkv.connect(sys.argv[1]) as kv:
-    try:
-        kv.get("k", timeout=0.2)
-    except raftkv.RequestError:
-        child = os.fork()
-        if not child:
-            os._exit(0 if ended else 1)
-        print(os.waitpid(child, 0)[1])
+    while not begun.is_set():  # On a busy host, a request can time out before its lookup begins.
+        with contextlib.suppress(raftkv.RequestError):
+            kv.get("k", timeout=0.2)
+    forking.set()
+    child = os.fork()
+    if not child:
+        os._exit(0 if ended.is_set() else 1)
+    print(os.waitpid(child, 0)[1])
 """
 
 

@@ -329,9 +329,9 @@ def test_a_member_can_be_closed_after_two_threads_have_forked_at_once(home: Path
 def test_the_ttl_of_a_key_runs_while_the_member_is_stopped(home: Path) -> None:
     with raftkv.member(home, linger=0) as kv:
         kv.put("reset/ann", "token", ttl=3)
-        expired_at = time.time() + 3.5
         kv.put("session/ann", "token", ttl=600)
         kv.put("owner", "ann", lease=kv.lease(600, renew=False))
+    expired_at = time.time() + 3.5  # The TTL of the first key counts from the next advance of the leader's clock.
     wait_for(lambda: time.time() > expired_at, "end of the TTL")
 
     with raftkv.member(home, linger=0) as kv:

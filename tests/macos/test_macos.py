@@ -41,7 +41,10 @@ import os, subprocess
 from raftkv.lab.cluster.process import processes_with
 
 token = str(os.getpid())
-with subprocess.Popen(["cat"], stdin=subprocess.PIPE, env={**os.environ, "TEST_TOKEN": token}) as child:
+pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+with subprocess.Popen(["cat"], env={**os.environ, "TEST_TOKEN": token}, **pipes) as child:
+    child.stdin.write(b".")
+    child.stdout.read(1)  # Popen can return before the kernel shows the environment of the new program.
     print([process.pid for process in processes_with("TEST_TOKEN", token)] == [child.pid])
 """
 
