@@ -28,7 +28,7 @@ LMDB's write transaction stays open between commits, and reads use it. Reads the
 uncommitted ones.
 
     schema          encoding of records          validate        etcd's checks of a request, without state
-    environment     LMDB: maps and readers       commands        put, delete range, txn, compaction
+    environment     LMDB: maps and transactions  commands        put, delete range, txn, compaction
     store           counters, put, delete, get   reading         range with all its options, in slices
     selection       finds the visible keys       key_blocks      cached counts and answers of ranges
     creation_order  keys by create revision, for the queues behind locks

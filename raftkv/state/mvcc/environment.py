@@ -1,5 +1,5 @@
-"""The LMDB environments of a store: opens the data file, grows the maps, and copies the file. `schema` and `store` define
-the content.
+"""The LMDB environments of a store, which are the data file and the index in memory: opens them, ends their transactions,
+grows their maps, and copies the file. `schema` and `store` define the content.
 
 This module follows LMDB's rules:
 
@@ -33,12 +33,8 @@ from typing import Any
 
 import lmdb
 
-from raftkv.errors import (
-    TOO_MANY_REQUESTS,
-    CorruptionError,
-    ResourceExhausted,
-    StorageError,
-)
+from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
+from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 
@@ -115,19 +111,23 @@ class Use:
 class Environment:
     """An open LMDB environment in its own directory, with its databases."""
 
-    def __init__(self, path: Path, *, map_bytes: int, memory: MemoryIndex | None = None) -> None:
-        """Open or create the environment at `path`, an existing directory.
+    def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
+        """Open or create the environment at `path`, an existing directory. An existing file is checked and indexed
+        first, which takes about 3 µs per record. `without_keys` skips both, for a file that is known to be sound. No
+        key may then be read or written.
 
         `map_bytes` is the minimum size of LMDB's memory map; the map is larger if the data file is larger. A large map
         needs address space, but no memory.
 
         Raises:
-            CorruptionError: the file is not an LMDB file, or is shorter than its own header says.
+            CorruptionError: the file is damaged (`checking`).
             StorageError: the environment cannot be opened.
         """
         self.path = path
-        self.memory = memory
+        self.memory = None if without_keys else self._checked_index(map_bytes)
         """The index; None while it is in the data file."""
+        self._are_long_keys_committed = True
+        """False from `create_long_keys` until the next commit."""
         self._readers = 0
         self._readers_changed = threading.Condition()
         data = path / DATA_FILE
@@ -160,6 +160,9 @@ class Environment:
             self._env.close()
             raise
 
+    def _checked_index(self, map_bytes: int) -> MemoryIndex | None:
+        return check_and_index(self.path / DATA_FILE, self.path, data_bytes=map_bytes // GROWTH_FACTOR)
+
     @property
     def index(self) -> lmdb._Database:
         """The index of the short keys, which belongs to the transaction `index_txn` of a store or a reader."""
@@ -175,23 +178,14 @@ class Environment:
     def create_long_keys(self, txn: lmdb.Transaction[bytes]) -> None:
         """Create the databases for long keys. They disappear again unless the transaction is committed."""
         self._long_keys = self._open_long_keys(txn)
+        self._are_long_keys_committed = False
 
-    def forget_long_keys(self) -> None:
-        """Take note that the transaction of `create_long_keys` was aborted."""
-        self._long_keys = None
-
-    def empty_stored_index(self, txn: lmdb.Transaction[bytes]) -> None:
-        """Delete all entries of the index in the data file. Its databases stay, because readers might be using them."""
+    def replace_stored_index(self, txn: lmdb.Transaction[bytes], memory: MemoryIndex) -> None:
+        """Use `memory`, and empty the index in the data file. Its databases stay, because readers might be using them."""
         long = self._long_keys
         for database in (self._index,) if long is None else (self._index, long.index, long.order):
             txn.drop(database, delete=False)
-
-    def discard_memory(self) -> None:
-        """Give up the index in memory, and free it unless a reader uses it. Even ended transactions would keep it."""
-        with self._readers_changed:
-            memory, self.memory = self.memory, None
-            if memory is not None and not self._readers:
-                memory.env.close()
+        self.memory = memory
 
     def _open_long_keys(self, txn: lmdb.Transaction[bytes] | None = None) -> LongKeyDatabases:
         """Open the databases for long keys. If they are missing, create them in `txn`, or raise lmdb.NotFoundError."""
@@ -215,6 +209,42 @@ class Environment:
         """Begin the write transaction. The transaction must end on the thread that has begun it."""
         with lmdb_errors("begin a transaction"):
             return self._env.begin(write=True)
+
+    def index_txn(self, txn: lmdb.Transaction[bytes]) -> lmdb.Transaction[bytes]:
+        """Return the write transaction of the index, which is `txn` itself if the index is in the data file."""
+        return txn if self.memory is None else self.memory.txn
+
+    def commit(self, txn: lmdb.Transaction[bytes]) -> None:
+        """Commit the transaction of `begin`, but not an index in memory."""
+        txn.commit()
+        self._are_long_keys_committed = True
+        self.clear_stale_readers()
+
+    def commit_index(self) -> bool:
+        """Commit the index if it is in memory, and return whether it is."""
+        if self.memory is not None:
+            with lmdb_errors("commit the index"):
+                self.memory.commit()
+        return self.memory is not None
+
+    def roll_back(self) -> None:
+        """Return to the last commit, after the transaction of `begin` was aborted. An index in memory is built again,
+        because its commits are not those of the data file.
+        """
+        if not self._are_long_keys_committed:
+            self._long_keys, self._are_long_keys_committed = None, True
+        if self.memory is None:
+            return
+        self.memory.abort()
+        with self._readers_changed:
+            if not self._readers:
+                self.memory.env.close()  # Free it before the next one is built. Even ended transactions would keep it.
+            self.memory = None
+        try:
+            self.memory = self._checked_index(self.map_bytes)
+        except DiskFullError as error:
+            # After a DiskFullError, the caller would go on, with a store that seems to have no keys.
+            raise StorageError(str(error)) from error
 
     def reader(self) -> Reader:
         """Begin a read transaction on the committed state, for the store's own use. Unlike `view`, this ignores
@@ -352,7 +382,9 @@ class Environment:
             copying.result()
 
     def close(self) -> None:
-        """Wait until all read transactions have ended, then close the LMDB environment."""
+        """Wait until all read transactions have ended, then close the LMDB environments."""
+        if self.memory is not None:
+            self.memory.abort()
         with self._readers_changed:
             self._readers_changed.wait_for(lambda: self._readers == 0)
             self._env.close()

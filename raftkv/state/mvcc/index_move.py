@@ -9,14 +9,14 @@ finally empties the old index. After a crash or a full disk, the file is as befo
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+import lmdb
+
+from raftkv.errors import CorruptionError
+from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.memory_index import MemoryIndex, entries_of
-
-if TYPE_CHECKING:
-    import lmdb
-
-    from raftkv.state.mvcc.environment import Environment
+from raftkv.state.mvcc.schema import SET_HASH_MASK
 
 log = logging.getLogger("raftkv.state")
 
@@ -26,21 +26,20 @@ REPORT_RECORDS: Final = 100_000
 
 
 class IndexMove:
-    """An index in memory that does not have all records yet.
-
-    Attributes:
-        set_hash: the set hash of its entries.
-        order_hash: the set hash of its database `long_order`.
-    """
+    """An index in memory that does not have all records yet."""
 
     def __init__(self, environment: Environment) -> None:
-        self.memory = MemoryIndex(environment.path, data_bytes=environment.map_bytes // 2)
-        self.set_hash = self.order_hash = 0
+        self._environment = environment
+        self._memory = MemoryIndex(environment.path, data_bytes=environment.map_bytes // 2)
+        self._set_hash = self._order_hash = 0
+        """The set hashes of its entries, and of its database `long_order`."""
         self._next = b"\0"
         self._count = 0
 
-    def add_some(self, values: lmdb.Cursor[bytes], *, records: int, total: int) -> bool:
-        """Index up to `records` further values. `total` is the number of all. Returns whether any are left."""
+    def add_some(self, txn: lmdb.Transaction[bytes], *, records: int) -> bool:
+        """Index up to `records` further values. Returns whether any are left."""
+        revisions = self._environment.revisions
+        values = txn.cursor(revisions)
         found: list[tuple[bytes, bytes]] = []
         size = 0
         has_more = False
@@ -51,9 +50,20 @@ class IndexMove:
             found.append(record)
             size += len(record[1])
         short, long, set_hash = entries_of(found)
-        self.order_hash += self.memory.add(short, long)
-        self.set_hash += set_hash
+        self._order_hash += self._memory.add(short, long)
+        self._set_hash += set_hash
         before, self._count = self._count, self._count + len(found)
         if self._count >= REPORT_RECORDS and (not has_more or before // REPORT_RECORDS < self._count // REPORT_RECORDS):
+            total = txn.stat(revisions)["entries"]
             log.info("moving the index into memory: %d of %d records", self._count, total)
         return has_more
+
+    def finish(self, txn: lmdb.Transaction[bytes], old_hash: int) -> int:
+        """Replace the index in the data file, whose set hash is `old_hash`, and return the set hash of the new one."""
+        if (self._set_hash + self._order_hash - old_hash) & SET_HASH_MASK:
+            raise CorruptionError(f"{self._environment.path} is damaged: the values are not those that the index names")
+        self._environment.replace_stored_index(txn, self._memory)
+        return self._set_hash
+
+    def abort(self) -> None:
+        self._memory.abort()

@@ -17,22 +17,13 @@ from zlib import crc32
 
 import lmdb
 
-from raftkv.errors import (
-    COMPACTED,
-    FUTURE_REVISION,
-    Compacted,
-    CorruptionError,
-    DiskFullError,
-    FutureRevision,
-    StorageError,
-)
+from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
-from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.compaction_round import OBSOLETE, Round
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
-from raftkv.state.mvcc.environment import DATA_FILE, Environment, Reader
+from raftkv.state.mvcc.environment import Environment, Reader
 from raftkv.state.mvcc.index_move import IndexMove
 from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.leases import Leases
@@ -119,17 +110,10 @@ class Store:
     """
 
     def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
-        """Open or create the store. An existing store is checked and indexed first, which takes about 3 µs per record.
-
-        `without_keys` skips both, for a file that is known to be sound. No key may then be read or written.
-
-        Raises:
-            CorruptionError: the store is damaged (`checking`).
-            StorageError: see `Environment`.
-        """
+        """Open or create the store. For the arguments and the errors, see `Environment`."""
         self._path = path
         self._map_bytes = map_bytes
-        self._open(without_keys)
+        self.environment = Environment(path, map_bytes=map_bytes, without_keys=without_keys)
         self.revision = 1
         self.compact_revision = NEVER_COMPACTED
         self.removed_through = (0, 0)
@@ -176,15 +160,7 @@ class Store:
         self.long_keys: LongKeys | None = None
         """Access to keys that are too long for LMDB; None if the store has never had such a key."""
         self._takes_long_keys = False
-        self._are_long_keys_committed = True
-        """False from the creation of the databases for long keys until the next commit; otherwise True."""
-        with self.environment.reader() as reader:
-            self._load(reader.txn)
-
-    def _open(self, without_keys: bool = False) -> None:
-        data = self._path / DATA_FILE
-        memory = None if without_keys else check_and_index(data, self._path, data_bytes=self._map_bytes // 2)
-        self.environment = Environment(self._path, map_bytes=self._map_bytes, memory=memory)
+        self._load()
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
@@ -211,22 +187,20 @@ class Store:
         self.revisions_cursor = txn.cursor(self.environment.revisions)
         self._put_value = self.revisions_cursor.put
         self._get_value = self.revisions_cursor.get
-        memory = self.environment.memory
-        self._begin_index(txn if memory is None else memory.txn)
+        self._begin_index()
 
-    def _begin_index(self, index_txn: lmdb.Transaction[bytes]) -> None:
-        self.index_txn = index_txn
-        self.index_cursor = index_txn.cursor(self.environment.index)
+    def _begin_index(self) -> None:
+        """Open the cursors of the index again, after its transaction or its databases have changed."""
+        txn, environment = self.txn, self.environment
+        self.index_txn = environment.index_txn(txn)
+        cursor = self.index_txn.cursor
+        self.index_cursor = cursor(environment.index)
         self.index = VersionIndex(self.index_cursor, 0)
-        self._begin_long_keys()
-
-    def _begin_long_keys(self) -> None:
-        environment, cursor = self.environment, self.index_txn.cursor
         self.long_keys = None
         if (databases := environment.long_keys) is not None:
-            values = self.txn.cursor(environment.revisions)
+            values = txn.cursor(environment.revisions)
             self.long_keys = LongKeys(index=cursor(databases.index), order=cursor(databases.order), values=values)
-        self._leases.begin(self.txn, environment, self.long_keys)
+        self._leases.begin(txn, environment, self.long_keys)
 
     def enable_long_keys(self) -> None:
         """From now on, allow keys that are too long for LMDB, which have more than KEY_BYTES_MAX bytes."""
@@ -241,8 +215,7 @@ class Store:
         them.
         """
         self.environment.create_long_keys(self.txn)
-        self._begin_long_keys()
-        self._are_long_keys_committed = False
+        self._begin_index()
 
     def commit(self, *, with_index: bool = True) -> None:
         """Write all changes since the last commit to disk, and sync them. Without `with_index`, the caller must call
@@ -269,41 +242,23 @@ class Store:
             txn.put(COUNTERS_KEY, seal(COUNTERS_KEY, counters), db=self.environment.meta)
             if self.has_memory_index:
                 txn.put(SWEPT_KEY, seal(SWEPT_KEY, REVISION.pack(*self.swept_through)), db=self.environment.meta)
-            txn.commit()
+            self.environment.commit(txn)
         self._txn = None
         self.dirty = False
-        self._are_long_keys_committed = True
-        self.environment.clear_stale_readers()
         if with_index:
             self.commit_index()
 
     def commit_index(self) -> None:
         """Commit an index in memory, between two writes. A crash or `abort` builds it again, so any moment will do."""
-        if (memory := self.environment.memory) is not None:
-            with lmdb_errors("commit the index"):
-                memory.commit()
-            if self._txn is not None:
-                self._begin_index(memory.txn)
+        if self.environment.commit_index() and self._txn is not None:
+            self._begin_index()
 
     def abort(self) -> None:
-        """Undo all changes since the last commit, including the counters and `enable_long_keys`. An index in
-        memory is built again, because its commits are not those of the data file.
-        """
+        """Undo all changes since the last commit, including the counters and `enable_long_keys`."""
         self._takes_long_keys = False
         self._abort_transactions()
-        if not self._are_long_keys_committed:
-            self.environment.forget_long_keys()
-            self._are_long_keys_committed = True
-        if self.has_memory_index:
-            self.environment.discard_memory()
-            data_bytes = self.environment.map_bytes // 2
-            try:
-                self.environment.memory = check_and_index(self._path / DATA_FILE, self._path, data_bytes=data_bytes)
-            except DiskFullError as error:
-                # After a DiskFullError, the caller would go on, with a store that seems to have no keys.
-                raise StorageError(str(error)) from error
-        with self.environment.reader() as reader:
-            self._load(reader.txn)
+        self.environment.roll_back()
+        self._load()
 
     def reader(self) -> Reader:
         """Return a read transaction that shows the last committed state, and that other threads may use.
@@ -322,21 +277,20 @@ class Store:
         if self._txn is not None:
             self._txn.abort()
             self._txn = None
-        if self.environment.memory is not None:
-            self.environment.memory.abort()
         if self._move is not None:
-            self._move.memory.abort()
+            self._move.abort()
             self._move = None
 
     def reopen(self) -> None:
         """Open the closed store after its data file was replaced."""
-        self._open()
-        self._are_long_keys_committed = True
-        with self.environment.reader() as reader:
-            self._load(reader.txn)
+        self.environment = Environment(self._path, map_bytes=self._map_bytes)
+        self._load()
 
-    def _load(self, txn: lmdb.Transaction[bytes]) -> None:
-        found = txn.get(COUNTERS_KEY, db=self.environment.meta)
+    def _load(self) -> None:
+        """Load the counters of the last commit, and clear the caches."""
+        with self.environment.reader() as reader:
+            found = reader.txn.get(COUNTERS_KEY, db=self.environment.meta)
+            swept = reader.txn.get(SWEPT_KEY, db=self.environment.meta)
         counters = (
             (1, NEVER_COMPACTED, 0, 0, 0, 0, 0)
             if found is None
@@ -344,7 +298,6 @@ class Store:
         )
         self.revision, self.compact_revision = counters[0], counters[1]
         self.removed_through = (counters[2], counters[3])
-        swept = txn.get(SWEPT_KEY, db=self.environment.meta)
         self.walked_through = self.swept_through = (
             self.removed_through if swept is None else REVISION.unpack(unseal(SWEPT_KEY, swept, self._path))
         )
@@ -378,15 +331,11 @@ class Store:
             CorruptionError: the values are not those that the old index names.
         """
         self.write_deferred()
-        txn, environment = self.txn, self.environment
-        move = self._move = self._move or IndexMove(environment)
-        if move.add_some(self.revisions_cursor, records=records, total=txn.stat(environment.revisions)["entries"]):
+        move = self._move = self._move or IndexMove(self.environment)
+        if move.add_some(self.txn, records=records):
             return True
-        if (move.set_hash + move.order_hash - self._set_hash) & SET_HASH_MASK:
-            raise CorruptionError(f"{self._path} is damaged: the values are not those that the index names")
-        environment.empty_stored_index(txn)
-        environment.memory, self._set_hash, self._move = move.memory, move.set_hash, None
-        self._begin_index(move.memory.txn)
+        self._set_hash, self._move = move.finish(self.txn, self._set_hash), None
+        self._begin_index()
         self.dirty = True
         return False
 
