@@ -210,12 +210,17 @@ class Store:
         """Return whether a key has an allowed length."""
         return 0 < len(key) <= KEY_BYTES_MAX or (len(key) > KEY_BYTES_MAX and self._takes_long_keys)
 
-    def _make_place_for_long_keys(self) -> None:
-        """Create the databases for long keys. This waits for the first long key, because older releases cannot open
-        them.
+    def _enter_long_key(self, key: bytes) -> tuple[VersionIndex, bytes]:
+        """Prepare for a new version of a long key, and return `place_of` it. The databases for long keys are created
+        only for the first one, because older releases cannot open them.
         """
-        self.environment.create_long_keys(self.txn)
-        self._begin_index()
+        if self.long_keys is None:
+            self.environment.create_long_keys(self.txn)
+            self._begin_index()
+        index, place = self.place_of(key)
+        if not index.seek(place):
+            self._note_order(self._long.order.enter(key))
+        return index, place
 
     def commit(self, *, with_index: bool = True) -> None:
         """Write all changes since the last commit to disk, and sync them. Without `with_index`, the caller must call
@@ -354,16 +359,12 @@ class Store:
         sub = self._changes
         index, place = self.index, key
         if len(key) > KEY_BYTES_MAX:
-            if self.long_keys is None:
-                self._make_place_for_long_keys()
-            index, place = self.place_of(key)
+            index, place = self._enter_long_key(key)
         if index.seek(place):
             index.last_version()
             _, _, create, version, former, _ = _unpack_version(index.found_version())
         else:
             create = version = former = 0
-            if index is not self.index:
-                self._note_order(self._long.order.enter(key))
         version += 1
         if version == 1:
             create = main
@@ -460,21 +461,23 @@ class Store:
         if self._txn is None:
             self.begin()
         main = self.revision + 1
-        sub = self._changes
         (stored,) = encode_tombstones([key], main)
-        is_new = self._put_value(_pack_revision(main, sub), stored, append=True)
-        assert is_new, f"revision {main}.{sub} is stored already, or a later one"
-        packed = _pack_version(main, sub, 0, 0, 0, crc32(stored))
-        index, place = self.place_of(key)
-        index.put(place, packed)
-        self._set_hash += crc32(place + packed, index.salt)
+        self._append(key, stored, _pack_version(main, self._changes, 0, 0, 0, crc32(stored)))
         if self.blocks:
             self.blocks.change(key, -1, main)
         if self.creation_orders:
             self.creation_orders.change(key, 0)
         if lease:
             self._leases.detach(lease, key)
-        self._changes = sub + 1
+        self._changes += 1
+
+    def _append(self, key: bytes, stored: bytes, packed: bytes) -> None:
+        """Add a value and its index entry. `put` has these lines itself, to save the call."""
+        is_new = self._put_value(packed[:REVISION_BYTES], stored, append=True)
+        assert is_new, f"revision {_unpack_version(packed)[:2]} is stored already, or a later one"
+        index, place = self.place_of(key)
+        index.put(place, packed)
+        self._set_hash += crc32(place + packed, index.salt)
 
     def _write_tombstones(self, main: int, subs: Iterable[int], keys: Sequence[bytes]) -> None:
         """Write the tombstones of keys, whose numbers within revision `main` are `subs`. For many short keys, this
@@ -653,25 +656,17 @@ class Store:
         """
         self.begin()
         key, main, create, version = change.key, change.mod_revision, change.create_revision, change.version
-        if len(key) > KEY_BYTES_MAX and self.long_keys is None:
-            self._make_place_for_long_keys()
-        index, place = self.place_of(key)
-        former = 0
-        if index.seek(place):
-            former = self._last_lease_of(key)
-        elif index is not self.index:
-            self._note_order(self._long.order.enter(key))
+        if len(key) > KEY_BYTES_MAX:
+            self._enter_long_key(key)
+        latest = self.latest(key)
+        former: int = 0 if latest is None else _unpack_version(latest)[4]
         if former != change.lease:
             self._move_to_lease(key, former, change.lease)
         if version:
             stored = encode_key_value(key, create, main, version, change.value, change.lease)
         else:
             (stored,) = encode_tombstones([key], main)
-        is_new = self._put_value(_pack_revision(main, sub), stored, append=True)
-        assert is_new, f"revision {main}.{sub} is stored already, or a later one"
-        packed = _pack_version(main, sub, create, version, change.lease, crc32(stored))
-        index.put(place, packed)
-        self._set_hash += crc32(place + packed, index.salt)
+        self._append(key, stored, _pack_version(main, sub, create, version, change.lease, crc32(stored)))
         return former
 
     def skip_to(self, revision: int) -> None:
