@@ -324,7 +324,7 @@ class ApplyQueue:
         self._observe()
 
     def _install(self, path: Path, snapshot: SnapshotMeta) -> None:
-        self._machine.install(path, snapshot)
+        self._machine.install(path, snapshot, is_verified=True)  # The transport has verified it.
         self._post(Installed(snapshot))
         self._observe()
 

@@ -125,19 +125,25 @@ def read_seal(path: Path) -> Seal:
 
 
 def verify_snapshot(path: Path) -> Seal:
-    """Check a whole snapshot file: its digests, and the state in it. Thread-safe.
+    """Check a whole snapshot file: its digest, and the state in it. Thread-safe.
 
     Raises:
         CorruptionError: the snapshot file is truncated or altered.
         StorageError: unreadable.
     """
+    seal = verify_seal(path)
+    # If the sender's state was already damaged when the sender made the snapshot, the checksum matches the damaged state.
+    check_state(path)
+    return seal
+
+
+def verify_seal(path: Path) -> Seal:
+    """Check only that a snapshot file has not changed since it was sealed. Raises the errors of `verify_snapshot`."""
     with disk_errors(f"cannot read the snapshot {path}"), path.open("rb") as file:
         seal, sealed_bytes, digest = _read_seal(path, file)
         file.seek(0)
         if _digest(file, sealed_bytes) != digest:
             raise CorruptionError(f"{path} is damaged: its digest does not match")
-    # If the sender's state was already damaged when the sender made the snapshot, the checksum matches the damaged state.
-    check_state(path)
     return seal
 
 

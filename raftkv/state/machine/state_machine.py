@@ -603,7 +603,7 @@ class StateMachine:
         Args:
             path: the file, preferably on the file system of the state directory.
             meta: description of the snapshot from the sender, with an index of at least `applied_index`.
-            is_verified: whether `verify_snapshot` has already checked the file.
+            is_verified: whether `verify_snapshot` has already checked the file. Its digest is checked again anyway.
 
         Raises:
             CorruptionError: the file is damaged, belongs to another cluster, or does not match `meta`. The state
@@ -611,7 +611,7 @@ class StateMachine:
             DiskFullError, StorageError
         """
         assert meta.index >= self.applied_index, f"snapshot at {meta.index} behind applied {self.applied_index}"
-        seal = snapshot.read_seal(path) if is_verified else snapshot.verify_snapshot(path)
+        seal = snapshot.verify_seal(path) if is_verified else snapshot.verify_snapshot(path)
         if (seal.cluster_id, seal.meta) != (self.records.cluster_id, meta):
             raise CorruptionError(f"{path} holds {seal}, not cluster {self.records.cluster_id:x} at {meta}")
         snapshot.stage(path, self._path, seal)
@@ -638,6 +638,7 @@ class StateMachine:
         self._store.close()
         self._directory.check()
         snapshot.swap_in(self._path)
+        # This checks the file again, to build the index. An earlier check would have to keep two indexes in memory.
         self._store.reopen()
         self._unflushed.clear()
         self._load()

@@ -140,6 +140,21 @@ def test_a_flipped_bit_in_a_snapshot_is_detected(tmp_path: Path, place: float) -
     machine.close()
 
 
+def test_a_snapshot_that_was_damaged_after_its_verification_is_refused(tmp_path: Path) -> None:
+    machine, other = filled(tmp_path / "one", 3), open_machine(tmp_path / "two")
+    apply(other, put(b"mine"))
+    meta = machine.prepare_snapshot()(tmp_path / "snapshot")
+    with (tmp_path / "snapshot").open("r+b") as file:
+        file.write(b"damage")
+
+    with pytest.raises(CorruptionError, match="digest"):
+        other.install(tmp_path / "snapshot", meta, is_verified=True)
+
+    assert everything(other) == {b"mine": b"v"}
+    machine.close()
+    other.close()
+
+
 def test_a_snapshot_of_another_cluster_or_index_is_refused(tmp_path: Path) -> None:
     strangers = Bootstrap(cluster_id=9, members=[], membership=Membership(voters=frozenset({1})))
     stranger = StateMachine.open(tmp_path / "stranger", create=strangers)
