@@ -90,6 +90,7 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
     assert ours - {"net"} == {
         "aio",
         "client",
+        "daemon_call",
         "disk",
         "embedded",
         "errors",

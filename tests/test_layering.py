@@ -44,7 +44,7 @@ ROWS: dict[int, set[str]] = {
         "diagnosis.drill_result",
         "diagnosis.why",
     },
-    0: {"build_version", "errors", "extras", "immutable", "log_once", "pb"},
+    0: {"build_version", "daemon_call", "errors", "extras", "immutable", "log_once", "pb"},
 }
 ROW_OF = {name: row for row, names in ROWS.items() for name in names}
 
@@ -59,6 +59,7 @@ FACADE = {"__init__", "__main__", "aio"}
 
 ALLOWED_ALWAYS: dict[str, set[str]] = {
     "client": {
+        "daemon_call",
         "disk",
         "errors",
         "extras",

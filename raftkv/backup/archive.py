@@ -14,10 +14,9 @@ from __future__ import annotations
 
 import re
 import secrets
-import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Future, wait
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import wait
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -30,6 +29,7 @@ from google.protobuf.message import DecodeError, Message
 from raftkv.backup.envelope import read_keys, unwrap, wrap
 from raftkv.backup.errors import BackupError, Damage, MissingKey
 from raftkv.backup.places import Place, place_at
+from raftkv.daemon_call import DaemonCall
 from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Status, Timeline
 
 M = TypeVar("M", bound=Message)
@@ -260,7 +260,7 @@ def in_parallel(
     """Yield `work(key)` for all keys in order, and work on the next `PARALLEL` keys meanwhile. Damage is yielded, and
     other exceptions are raised. `progress` is also called while the archive hangs, so that it can end the wait.
     """
-    started: Iterable[Future[T]] = (_in_background(partial(work, key)) for key in keys)
+    started = (DaemonCall(partial(work, key), name="archive").start() for key in keys)
     waiting = deque(islice(started, PARALLEL))
     for done in range(len(keys)):
         future = waiting.popleft()
@@ -270,17 +270,3 @@ def in_parallel(
         waiting.extend(islice(started, 1))
         error = future.exception()
         yield error if isinstance(error, Damage) else future.result()
-
-
-def _in_background(work: Callable[[], T]) -> Future[T]:
-    """Run `work` on a daemon thread. With a `ThreadPoolExecutor`, a hanging archive would keep the process alive."""
-    future: Future[T] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except BaseException as error:
-            future.set_exception(error)
-
-    threading.Thread(target=run, name="archive", daemon=True).start()
-    return future

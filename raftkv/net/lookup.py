@@ -11,9 +11,10 @@ import math
 import os
 import re
 import socket
-import threading
 import time
 from typing import TYPE_CHECKING, Any, Final
+
+from raftkv.daemon_call import DaemonCall
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -62,21 +63,16 @@ def look_up(host: str, port: int) -> Future[Addresses]:
 
 class _Lookup:
     def __init__(self, host: str, port: int) -> None:
-        from concurrent.futures import Future  # Slow to import, and commands that get IP addresses do not need it.
-
         self.valid_until = math.inf
-        self.result: Future[Addresses] = Future()
-        self.result.set_running_or_notify_cancel()
-        threading.Thread(target=self._run, args=(host, port), name=THREAD_NAME, daemon=True).start()
+        self.result = DaemonCall(lambda: self._run(host, port), name=THREAD_NAME).start()
 
-    def _run(self, host: str, port: int) -> None:
+    def _run(self, host: str, port: int) -> Addresses:
         began = time.monotonic()
         try:
             found = addresses_of(host, port)
-        except (OSError, ValueError) as error:
+        except BaseException:
             self.valid_until = began
-            self.result.set_exception(error)
-        else:
-            ended = time.monotonic()
-            self.valid_until = ended + (ended - began)
-            self.result.set_result(found)
+            raise
+        ended = time.monotonic()
+        self.valid_until = ended + (ended - began)
+        return found

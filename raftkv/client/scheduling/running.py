@@ -10,7 +10,6 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from typing import Any, Final
@@ -22,6 +21,7 @@ from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import Engine
+from raftkv.daemon_call import DaemonCall
 from raftkv.errors import Cancelled, ConfigError, RequestError
 from raftkv.pb import rpc_pb2
 
@@ -49,19 +49,10 @@ class JobThreads:
 
     def call(self, job: Callable[[], None], limit_s: float) -> None:
         """Call `job`, and raise what it raises, or TimeLimitExceeded."""
-        outcome: Future[None] = Future()
-
-        def run() -> None:
-            try:
-                job()
-                outcome.set_result(None)
-            except BaseException as error:
-                outcome.set_exception(error)
-
-        thread = threading.Thread(target=run, name=self._name, daemon=True)
-        self._threads = [*self.running(), thread]
-        thread.start()
-        thread.join(limit_s)
+        call = DaemonCall(job, name=self._name)
+        self._threads = [*self.running(), call.thread]
+        outcome = call.start()
+        call.thread.join(limit_s)
         if outcome.done():
             return outcome.result()
         if not self.has_room():

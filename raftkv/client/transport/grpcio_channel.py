@@ -26,6 +26,7 @@ import grpc.aio
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.transport.channel import CLOSE_S
 from raftkv.client.transport.interface import Metadata
+from raftkv.daemon_call import fill
 from raftkv.errors import Code, ConfigError
 from raftkv.net.grpc_messages import OUTCOME_KEY
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
@@ -317,10 +318,7 @@ class _Worker:
 
         def job() -> None:
             if future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(function())
-                except Exception as error:
-                    future.set_exception(error)
+                fill(future, function)
 
         if self._thread.ident is None:
             self._thread.start()

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from queue import SimpleQueue
 from typing import Any, Final, Protocol, TypeVar, runtime_checkable
 
+from raftkv.daemon_call import fill
 from raftkv.errors import Outcome, Unavailable
 from raftkv.node.tie_breaker import TieBreakerRecord
 
@@ -123,12 +124,8 @@ class Record:
     def _work(self) -> None:
         while (entry := self._jobs.get()) is not None:
             job, done = entry
-            if not done.set_running_or_notify_cancel():
-                continue
-            try:
-                done.set_result(job())
-            except BaseException as error:
-                done.set_exception(error)
+            if done.set_running_or_notify_cancel():
+                fill(done, job)
         with suppress(OSError):
             self._place.close()
 
