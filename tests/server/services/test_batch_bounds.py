@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -160,8 +161,11 @@ async def test_a_long_range_that_does_not_fit_releases_its_revision(
     assert leader.machine.removed_revision == revision
 
 
-async def test_long_batches_of_reads_do_not_block_other_requests(leader: Member, store: StoreService) -> None:
+async def test_long_batches_of_reads_do_not_block_other_requests(
+    leader: Member, store: StoreService, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A batch of ranges that takes long is read in slices, and other commands are applied in between."""
+    monkeypatch.setattr("raftkv.server.calls.ranges.STEP_S", math.inf)  # A pause of the process would add a job.
     await leader.put(b"k", b"v")
     jobs = 0
     call = leader.applier.call
