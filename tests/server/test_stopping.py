@@ -18,7 +18,7 @@ from raftkv.pb.drill_pb2 import BreakRequest, Fault
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving
 from tests.server.streaming import Stream
-from tests.support import wait_for
+from tests.support import wait_for, wait_for_memory_index
 
 pytestmark = pytest.mark.long
 
@@ -190,6 +190,8 @@ def test_a_write_error_of_the_log_stops_the_node_with_one_line(servers: Servers)
     """
     serving = servers.start().ready()
     api = Api(serving.endpoint)
+    wait_for_memory_index(serving.data_dir)  # It counts as a file, too.
+    api.call("etcdserverpb.Maintenance", "HashKV", rpc_pb2.HashKVRequest())  # Waits for the commit after the move.
     acknowledged = [b"k%d" % number for number in range(20) if not isinstance(api.put(b"k%d" % number, b"v"), Failed)]
     assert len(acknowledged) == 20
     resource.prlimit(serving.process.pid, resource.RLIMIT_FSIZE, (1024, resource.RLIM_INFINITY))
@@ -213,8 +215,7 @@ def test_a_write_error_of_the_state_stops_the_node_with_one_line(servers: Server
     """The log is preallocated, so only the file of the state must grow."""
     serving = servers.start().ready()
     api = Api(serving.endpoint)
-    # The index in memory counts as a file, too, so it must exist first.
-    wait_for(lambda: '"format": 2' in (serving.data_dir / "raftkv.json").read_text(), "the move of the index")
+    wait_for_memory_index(serving.data_dir)  # It counts as a file, too.
     limit = 32 << 20  # More than a segment of the log, and less than what follows.
     resource.prlimit(serving.process.pid, resource.RLIMIT_FSIZE, (limit, resource.RLIM_INFINITY))
     acknowledged = []
