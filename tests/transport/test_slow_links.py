@@ -59,6 +59,8 @@ def write_and_add_a_member(hosts: list[Host], directory: Path) -> None:
         leader.call(paths.PUT, key=b"first", value=value)
         follower.call(paths.PUT, key=b"second", value=value)
         leader.call(paths.PUT, key=b"third", value=b"small")
+        for _ in range(2):  # Hashing commits, and a commit lets the log be compacted. The second answer follows both.
+            leader.call(paths.HASH_KV)
         new = serve(stack, joiner, directory, f"--join=http://{founders[0].address}:2379")
         wait_for(lambda: value_at(new, b"second") == value, "the new member", timeout_s=PROGRAM_S / 2)
 
