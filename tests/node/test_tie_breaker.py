@@ -12,12 +12,13 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import Outcome, Unavailable
+from raftkv.node import NodeConfig
 from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.raft import RoleName
-from tests.node.support import TICKING, Member, Network
+from tests.node.support import TICKING, TIMEOUT_S, Member, Network
 from tests.support import eventually, moved_clock
 
-CONFIG = dataclasses.replace(TICKING, tie_breaker_call_s=0.05)
+CONFIG = dataclasses.replace(TICKING, tie_breaker_call_s=TIMEOUT_S)
 START = TieBreakerRecord(0)
 
 
@@ -67,11 +68,11 @@ class Record:
 
 
 @asynccontextmanager
-async def pair(path: Path, record: Record) -> AsyncIterator[dict[int, Member]]:
+async def pair(path: Path, record: Record, config: NodeConfig = CONFIG) -> AsyncIterator[dict[int, Member]]:
     """Two members; 1 leads, and the record is sealed."""
     network = Network()
     members = {
-        node: Member(node, path, network=network, voters=(1, 2), config=CONFIG, record=record) for node in (1, 2)
+        node: Member(node, path, network=network, voters=(1, 2), config=config, record=record) for node in (1, 2)
     }
     for this in members.values():
         this.start()
@@ -134,7 +135,7 @@ async def test_the_flight_record_says_why_half_of_the_voters_could_not_continue(
 
 async def test_a_record_that_hangs_delays_no_write(tmp_path: Path) -> None:
     record = Record()
-    async with pair(tmp_path, record) as members:
+    async with pair(tmp_path, record, dataclasses.replace(CONFIG, tie_breaker_call_s=0.05)) as members:
         record.hangs = True
         members[1].node.tie_breaker.look()
 

@@ -47,7 +47,7 @@ def nobody() -> str:
 
 async def test_a_process_that_refuses_connections_is_dead() -> None:
     with silent() as client:
-        assert await is_refused([nobody()], [client])
+        assert await is_refused([nobody()], [client], wait_s=WAIT_S)
 
 
 async def test_a_responding_peer_port_outweighs_a_refused_client_port() -> None:
@@ -55,12 +55,12 @@ async def test_a_responding_peer_port_outweighs_a_refused_client_port() -> None:
     an election.
     """
     async with speaking(b"greeting") as peer:
-        assert not await is_refused([peer], [nobody()])
+        assert not await is_refused([peer], [nobody()], wait_s=WAIT_S)
 
 
 async def test_a_process_that_responds_at_one_of_its_peer_urls_is_not_dead() -> None:
     async with speaking(b"greeting") as peer:
-        assert not await is_refused([nobody(), peer], [])
+        assert not await is_refused([nobody(), peer], [], wait_s=WAIT_S)
 
 
 async def test_a_hanging_process_is_not_dead() -> None:
@@ -71,7 +71,7 @@ async def test_a_hanging_process_is_not_dead() -> None:
 async def test_a_port_that_closes_connections_at_once_is_dead() -> None:
     """A dying process, or something that stands before the port and accepts for whoever is behind."""
     async with speaking(b"") as peer:
-        assert await is_refused([peer], [nobody()])
+        assert await is_refused([peer], [nobody()], wait_s=WAIT_S)
 
 
 async def test_a_process_that_accepts_connections_is_not_dead() -> None:
@@ -93,8 +93,9 @@ async def test_an_address_without_a_port_is_no_evidence() -> None:
     assert not await is_refused(["nonsense"], ["nonsense:port"])
 
 
-async def test_a_port_that_closes_after_the_stream_is_detected() -> None:
+async def test_a_port_that_closes_after_the_stream_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A dying process closes its sockets one after another."""
+    monkeypatch.setattr("raftkv.transport.failure_detection.DIAL_WAIT_S", WAIT_S)
     looks = 0
     dead = nobody()
     with silent() as living:
@@ -122,4 +123,4 @@ def test_a_dead_process_is_detected_by_a_name_with_several_addresses(monkeypatch
     monkeypatch.setattr(socket, "getaddrinfo", lookup)
     monkeypatch.setattr("raftkv.transport.failure_detection.DIAL_WAIT_S", WAIT_S)
 
-    assert asyncio.run(is_refused([f"n1.example:{port}"], []))
+    assert asyncio.run(is_refused([f"n1.example:{port}"], [], wait_s=WAIT_S))
