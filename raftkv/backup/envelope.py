@@ -72,12 +72,12 @@ def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
     if format_ != FORMAT:
         raise BackupError(f"the object {name} has format {format_}, and this raftkv reads {FORMAT}: upgrade it")
     if keys and key_id == _NO_KEY:  # Otherwise, write access to the archive would be enough to forge objects.
-        raise BackupError(f"the object {name} is not encrypted; allowed: no --key-file, or another archive")
+        raise BackupError(f"the object {name} is not encrypted; leave out --key-file, or use another archive")
     try:
         if key_id != _NO_KEY:
             key = next((key for key in keys if _id_of(key) == key_id), None)
             if key is None:
-                raise MissingKey(f"the object {name} is encrypted; allowed: a --key-file with the key {key_id.hex()}")
+                raise MissingKey(f"the object {name} is encrypted; pass a --key-file with the key {key_id.hex()}")
             body = _cipher(key, body[:_SALT_BYTES]).decrypt(_NONCE, body[_SALT_BYTES:], head + name.encode())
         return zlib.decompress(body)
     except (InvalidTag, zlib.error):

@@ -44,7 +44,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
     work = WorkDirectory(work_path)
     with work.locked("run") as is_locked, connect() as reader, connect() as reporter:
         if not is_locked:
-            raise BackupError(f"another backup process uses {work_path}; allowed: a --work-dir for each process")
+            raise BackupError(f"another backup process uses {work_path}; give each process its own --work-dir")
         shipper = shipping.Shipper(archive, Source(reader), work, board, options)
         bases = BaseKeeper(archive, connect, work.path / "upload.db", board, options)
         status = _StatusWriter(archive, board)

@@ -76,7 +76,7 @@ class CertificateDirectory:
             newest = self._trusted(AUTHORITY_OF[file.stem])[0]
             if _signing_key(certificate) != _own_key(newest):
                 raise ConfigError(
-                    f"{file} is signed by the old CA; first: raftkv cert renew, and copy the files to their hosts"
+                    f"{file} is signed by the old CA; first run raftkv cert renew, and copy the files to their hosts"
                 )
         for name in set(AUTHORITY_OF.values()):
             self._write_trusted(name, self._trusted(name)[:1])
@@ -92,12 +92,13 @@ class CertificateDirectory:
         end = signer.certificate.not_valid_after_utc
         now = datetime.now(UTC)
         if end <= now:
-            raise ConfigError(f"{folder / authority}.pem has expired on {end:%Y-%m-%d}; first: {REPLACE}")
+            raise ConfigError(f"{folder / authority}.pem has expired on {end:%Y-%m-%d}; first run {REPLACE}")
         owner, since = self._folder(name), now - CLOCKS_DIFFER
         issued = signer.issue(name, hosts=hosts, valid_for=min(self.valid_for, end - since), since=since)
         issued.write(owner / f"{kind}.pem", owner / f"{kind}.key")
         if since + self.valid_for > end:
-            click.echo(f"{owner / kind}.pem ends with its CA on {end:%Y-%m-%d}; for longer: {REPLACE}", err=True)
+            advice = f"for a later date, run {REPLACE}"
+            click.echo(f"{owner / kind}.pem ends with its CA on {end:%Y-%m-%d}; {advice}", err=True)
         self._write_trusted(authority, self._trusted(authority))
 
     def _make_authority(self, name: str, older: list[x509.Certificate]) -> None:
@@ -112,7 +113,7 @@ class CertificateDirectory:
         """Return the certificates of the trusted CAs, the newest first."""
         file = self.path / AUTHORITY / f"{name}.pem"
         if not file.exists():
-            raise ConfigError(f"{self.path} has no certificates; first: raftkv cert create")
+            raise ConfigError(f"{self.path} has no certificates; first run raftkv cert create")
         return x509.load_pem_x509_certificates(file.read_bytes())
 
     def _write_trusted(self, name: str, certificates: list[x509.Certificate]) -> None:

@@ -62,7 +62,7 @@ def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> Non
 @key_file_option
 @click.option("--timeline", type=Integer(minimum=1), help="Timeline of the archive, if several contain the state.")
 @flag("--force", help="Accept the archive of another cluster, and a state that is minutes older than the time.")
-@flag("--with-leases", help="Also put back keys whose lease lives. This revives locks that were released.")
+@flag("--with-leases", help="Also put back keys whose lease is valid. Released locks are then held again.")
 @flag("--overwrite", help="Also put back the keys whose value has changed.")
 @flag("--dry-run", help="Only show what would be put back.")
 @flag("--yes", help="Do not ask for a confirmation.")

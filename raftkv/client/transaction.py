@@ -214,7 +214,7 @@ class Operations:
     def txn(self, transaction: TxnBuilder) -> TxnOperation:
         """Nest a transaction in another transaction. The result of this operation is a `TxnResult`."""
         if transaction.counters:
-            raise ConfigError("a nested transaction cannot contain kv.op.increment; allowed: only the outer one")
+            raise ConfigError("a nested transaction cannot contain kv.op.increment; put it in the outer one")
         with _copying_nested():
             return TxnOperation(rpc_pb2.RequestOp(request_txn=transaction.request))
 
@@ -279,5 +279,5 @@ def encoded(operations: tuple[TxnOperation, ...], *, may_count: bool = False) ->
         if not isinstance(operation, TxnOperation):
             raise ConfigError(f"a transaction takes operations like kv.op.put('key', 'value'), not {operation!r}")
         if operation.counter is not None and not may_count:
-            raise ConfigError("kv.op.increment is not possible here; allowed: in then() of a transaction")
+            raise ConfigError("kv.op.increment is not possible here; use it in then() of a transaction")
     return [operation.op for operation in operations]

@@ -91,7 +91,7 @@ def test_revert_reads_compacted_keys_from_the_archive(caller: Caller, archive: A
         caller.call(paths.COMPACT, revision=deleted)
         wait_restored(board, deleted)
 
-    assert "allowed: --from ARCHIVE" in at(caller, "revert", "--prefix", "b/", revision).err
+    assert "use a backup: --from ARCHIVE" in at(caller, "revert", "--prefix", "b/", revision).err
     assert "60 deleted" in at(caller, "history", "--prefix", "b/").out
     assert at(caller, "revert", "--prefix", "b/", revision, "--from", archive, "--yes").code == 0
     assert values(caller, b"b/") == before

@@ -74,7 +74,7 @@ def test_the_old_authority_is_not_dropped_before_its_certificates(tmp_path: Path
     refused = raftkv("cert", "replace-authority", "--finish", at)
 
     assert refused.code == 2
-    assert b"node.pem is signed by the old CA; first: raftkv cert renew" in refused.err
+    assert b"node.pem is signed by the old CA; first run raftkv cert renew" in refused.err
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_the_old_authority_is_not_dropped_before_its_certificates(tmp_path: Path
         (["create"], "no member and no client is given"),
         (["create", "n1"], "'n1' names no host; allowed: NAME=HOST[,HOST...]"),
         (["create", "../n1=10.0.0.1"], "'../n1' is not a valid name for a directory"),
-        (["renew"], "has no certificates; first: raftkv cert create"),
+        (["renew"], "has no certificates; first run raftkv cert create"),
     ],
 )
 def test_a_mistake_is_one_line(tmp_path: Path, raftkv: Command, words: list[str], told: str) -> None:

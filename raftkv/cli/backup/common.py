@@ -46,6 +46,6 @@ def confirm(question: str, *, is_confirmed: bool) -> None:
     if is_confirmed:
         return
     if not sys.stdin.isatty():
-        raise Failure("nothing was changed, because there is no terminal to ask; allowed: --yes")
+        raise Failure("nothing was changed, because there is no terminal to ask; confirm with --yes")
     if not click.confirm(question, err=True):
         raise Failure("nothing was changed")

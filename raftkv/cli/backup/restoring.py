@@ -147,7 +147,7 @@ def take_over(
         raise bad_arguments(f'"{serve_flags[0]}" is not used; allowed: flags of raftkv serve, without --prepare-only')
     has_endpoints = "endpoints" in given(ctx) or any(os.environ.get(f"{one}ENDPOINTS") for one in ENVIRONMENT_PREFIXES)
     if not has_endpoints and not force:
-        raise bad_arguments("the old cluster cannot be checked; allowed: its --endpoints, or --force")
+        raise bad_arguments("the old cluster cannot be checked; pass its --endpoints, or --force")
 
     from raftkv.backup import take_over as taking
     from raftkv.backup.archive import Archive
@@ -200,7 +200,7 @@ def _check_gone(settings: Settings) -> None:
     for endpoint, answer in zip(settings.endpoints, ask_all(settings.endpoints, read), strict=True):
         if not isinstance(answer, Unavailable | DeadlineExceeded):
             how = f"answers ({answer.message})" if isinstance(answer, RequestError) else "has a leader"
-            raise Failure(f"the old cluster still {how} at {endpoint}; allowed: stop it first, or --force")
+            raise Failure(f"the old cluster still {how} at {endpoint}; stop it first, or pass --force")
         click.echo(f"{endpoint}: {answer.message}", err=True)
 
 

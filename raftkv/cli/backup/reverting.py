@@ -95,7 +95,7 @@ def _plan_from_history(caller: Caller, planner: Planner, prefix: bytes, revision
     try:
         return planner(earlier)
     except Compacted:
-        raise Failure(f"the cluster has compacted revision {revision}; allowed: --from ARCHIVE") from None
+        raise Failure(f"the cluster has compacted revision {revision}; use a backup: --from ARCHIVE") from None
 
 
 def _plan_from_archive(
@@ -124,11 +124,11 @@ def _plan_from_archive(
         spans = archive.spans()
         span = span_for(spans, target, timeline)
         if not force and all(one.timeline.cluster_id != cluster_id for one in spans if isinstance(one, Span)):
-            raise Failure(f"{archive} has no backup of the cluster {cluster_id:x}; allowed: its archive, or --force")
+            raise Failure(f"{archive} has no backup of the cluster {cluster_id:x}; use its archive, or --force")
         with restored(archive, span, target, Path(scratch, "state"), progress) as replay:
             reached = f"revision {replay.machine.revision}, with every write from before {shown(replay.complete_at)}"
             if not force and not target.revision and target.time - replay.complete_at > EARLIER_MAX_S:
-                raise Failure(f"for this time, the archive has only {reached}; allowed: that revision, or --force")
+                raise Failure(f"for this time, the archive has only {reached}; pass that revision, or --force")
             progress("", 0, 0)
             click.echo(f"read from the archive: {reached}", err=True)
             earlier = keys_in(lambda request: replay.machine.range(request, THE_NODE), prefix, 0)

@@ -131,7 +131,7 @@ def new_password(name: str, *, interactive: bool) -> str:
         return sys.stdin.readline().rstrip("\n")
     if not sys.stdin.isatty():
         raise bad_arguments(
-            f"there is no terminal to ask for a password of {name}; allowed: --interactive=false, with the password on standard input"
+            f"there is no terminal to ask for a password of {name}; use --interactive=false, with the password on standard input"
         )
     first: str = click.prompt(f"Password of {name}", hide_input=True, err=True)
     again: str = click.prompt(f"Type password of {name} again for confirmation", hide_input=True, err=True)

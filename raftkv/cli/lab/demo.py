@@ -16,7 +16,7 @@ from raftkv.extras import import_server
     "--plain", is_flag=True, help="Print plain lines and show no prompt, as if the output were not a terminal."
 )
 @click.option(
-    "--fire", is_flag=True, help="Add a second act: destroy all nodes and their disks, and take over from a backup."
+    "--fire", is_flag=True, help="Afterwards, destroy all nodes and their disks, and take over from a backup."
 )
 def demo(plain: bool, fire: bool) -> None:
     """Start three nodes, kill the leader, and count the lost writes.

@@ -37,7 +37,7 @@ FREE_BYTES_MIN = 128 << 20
 """A node copies its state to the disk only if this number of bytes then stays free for the log."""
 CATCH_UP_S = 5.0
 """Time limit for applying the latest writes before the state is copied, if there is no leader."""
-FAR_BEHIND = "raftkv: this member has not applied the latest writes yet; allowed: a snapshot of another member"
+FAR_BEHIND = "raftkv: this member has not applied the latest writes yet; save a snapshot of another member"
 PREPARE_S = 30.0
 """Time limit for the commit before the copy, which might have to wait for the state machine's other work."""
 
