@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import socket
 from collections.abc import AsyncIterator, Iterator
@@ -12,10 +11,9 @@ from contextlib import asynccontextmanager, contextmanager
 from raftkv.client.calls import Value
 from raftkv.client.coordination.electing import AsyncElection, Election
 from raftkv.client.coordination.ownership import Ownership
+from raftkv.client.scheduling.attempts import log
 from raftkv.client.threads.forwarding import finished, settled
 from raftkv.errors import DeadlineExceeded, LeaseLost, Unavailable
-
-log = logging.getLogger("raftkv.client")
 
 
 def this_process() -> str:
@@ -25,6 +23,7 @@ def this_process() -> str:
 
 async def _elected(election: Election | AsyncElection, value: Value | None, timeout: float | None) -> None:
     """Wait until elected. Without a time limit, the candidate also keeps waiting while no server can be reached."""
+    is_told = False
     while True:
         try:
             await settled(election.campaign(this_process() if value is None else value, timeout=timeout))
@@ -32,7 +31,9 @@ async def _elected(election: Election | AsyncElection, value: Value | None, time
         except (LeaseLost, Unavailable, DeadlineExceeded) as error:
             if timeout is not None:
                 raise
-            log.warning("%r still waits to lead: %s", election, error)
+            if not is_told:
+                log.warning("%r still waits to lead: %s", election, error)
+                is_told = True
 
 
 @contextmanager
