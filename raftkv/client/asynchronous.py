@@ -5,7 +5,6 @@ from __future__ import annotations
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, overload
 from zoneinfo import ZoneInfo
 
@@ -670,7 +669,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         on_crash: OnCrash = "repeat",
         ttl: int = 10,
         timezone: str | ZoneInfo | None = None,
-        time_limit: float | timedelta | None = None,
+        time_limit: Duration | None = None,
     ) -> AsyncSchedule:
         """Run a periodic job in one of the processes that call this method. If that process dies, another takes over.
 
@@ -782,8 +781,9 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             name: name of the queue. All keys of the queue begin with NAME/.
             ttl: seconds after which the jobs of a dead worker return to the queue.
             attempts: number of failed attempts after which this worker gives a job up.
-            pauses: seconds or `timedelta`s to wait after the first, second, … failure. The last pause is repeated.
-            time_limit: seconds or a `timedelta` after which an attempt has failed, and `job.lost` is set.
+            pauses: durations to wait after the first, second, … failure. The last pause is repeated.
+            time_limit: duration after which an attempt has failed, and `job.lost` is set. A duration is a number of
+                seconds, a `timedelta`, or a text such as "5m".
         """
         return AsyncJobQueue(self, name, ttl, AttemptRules.checked(attempts, pauses, time_limit))
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from zoneinfo import ZoneInfo
 
@@ -234,7 +233,7 @@ class Client(Closing):
         on_crash: OnCrash = "repeat",
         ttl: int = 10,
         timezone: str | ZoneInfo | None = None,
-        time_limit: float | timedelta | None = None,
+        time_limit: Duration | None = None,
     ) -> Schedule:
         return Schedule(
             self,

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final, TypeVar
 
+from raftkv.client.scheduling.periods import in_seconds
 from raftkv.client.sending import Sender
 from raftkv.errors import TOO_MANY_REQUESTS, ConfigError, Outcome, ResourceExhausted
 
@@ -34,8 +35,8 @@ BUSY_PAUSE_MAX_S: Final = 2.0
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
 
-Duration = float | timedelta
-"""Seconds, or a `timedelta`."""
+Duration = float | timedelta | str
+"""Seconds, a `timedelta`, or a text such as "30s", "5m", "2h" or "1d"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,9 +53,7 @@ class AttemptRules:
         if not isinstance(attempts, int) or isinstance(attempts, bool) or attempts < 1:
             raise ConfigError(f"attempts is {attempts!r}; it must be a whole number greater than 0")
         given = pauses if isinstance(pauses, Sequence) and pauses and not isinstance(pauses, str | bytes) else [pauses]
-        limit_s = None if time_limit is None else seconds_of("time_limit", time_limit)
-        if limit_s == 0:
-            raise ConfigError("time_limit is 0; it must be greater than 0, or None for no limit")
+        limit_s = checked_time_limit(time_limit)
         return AttemptRules(attempts, tuple(seconds_of("a pause", pause) for pause in given), limit_s)
 
     def pause_after(self, failures: int) -> float:
@@ -63,9 +62,19 @@ class AttemptRules:
 
 def seconds_of(name: str, duration: object) -> float:
     """Return the seconds of the argument `name`, or raise ConfigError unless it is a `Duration`."""
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    seconds = in_seconds(duration)
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds <= DURATION_MAX_S:
-        raise ConfigError(f"{name} is {duration!r}; it must be a number of seconds or a timedelta, from 0 to 100 years")
+        raise ConfigError(
+            f'{name} is {duration!r}; it must be seconds, a timedelta or a text such as "5m", from 0 to 100 years'
+        )
+    return seconds
+
+
+def checked_time_limit(limit: Duration | None) -> float | None:
+    """Return a time limit in seconds, or raise ConfigError unless it is positive, or None for no limit."""
+    seconds = None if limit is None else seconds_of("time_limit", limit)
+    if seconds == 0:
+        raise ConfigError("time_limit is 0; it must be greater than 0, or None for no limit")
     return seconds
 
 

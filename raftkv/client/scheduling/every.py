@@ -27,7 +27,7 @@ import time
 from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any, Final, Literal, Protocol, get_args
 from zoneinfo import ZoneInfo
 
@@ -38,7 +38,14 @@ from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.scheduling import registry
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, is_orderly, log, retried_while_busy
+from raftkv.client.scheduling.attempts import (
+    ATTEMPTS_MAX,
+    Duration,
+    checked_time_limit,
+    is_orderly,
+    log,
+    retried_while_busy,
+)
 from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, periods_of, time_text
 from raftkv.client.scheduling.running import (
@@ -47,7 +54,6 @@ from raftkv.client.scheduling.running import (
     TimeLimitExceeded,
     check_function,
     check_result,
-    checked_time_limit,
     ending_forked_children,
 )
 from raftkv.client.sending import BlockingSender, SendingClient
@@ -174,7 +180,7 @@ class PeriodicJob:
         on_crash: OnCrash,
         ttl: int,
         timezone: str | ZoneInfo | None = None,
-        time_limit: float | timedelta | None = None,
+        time_limit: Duration | None = None,
     ) -> None:
         if missed not in get_args(Missed) or on_crash not in get_args(OnCrash):
             raise ConfigError(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, Literal, get_args
@@ -34,6 +35,7 @@ class JobInfo(KeyValue):
 
     Attributes:
         state: "delayed" also during the pause after a failure, and "running" also if a worker is about to begin it.
+            The end of a delay is judged by the local clock.
         attempts: number of attempts that have begun. It is 0 for a job that a worker of an old release gave up.
         due_at: the end of the delay or pause.
         error, traceback, failed_at: the last failure, if there was one.
@@ -58,8 +60,12 @@ class JobReader:
         self._store = store
         self._timeout = timeout
 
-    async def find(self, job_id: str) -> tuple[JobInfo, Notes] | None:
-        """Return the unfinished job with an ID, or else the failed one."""
+    async def find(self, job_id: str, state: JobState | None) -> tuple[JobInfo, Notes] | None:
+        """Return the job with an ID in a state. Without a state, an unfinished job precedes a failed one."""
+        found = await (self._find_failed if checked_state(state) == "failed" else self._find_any)(job_id)
+        return found if found is not None and state in (None, found[0].state) else None
+
+    async def _find_any(self, job_id: str) -> tuple[JobInfo, Notes] | None:
         store, name = self._store, _encoded(job_id)
         key = name
         while True:
@@ -74,23 +80,25 @@ class JobReader:
                 return None if failed is None else _failed(name, failed, failed_notes)
             key = index.value
 
-    async def find_failed(self, job_id: str) -> tuple[JobInfo, Notes] | None:
+    async def _find_failed(self, job_id: str) -> tuple[JobInfo, Notes] | None:
         store, name = self._store, _encoded(job_id)
         failed, notes = await self._get(store.failed + name, store.failed_notes + name)
         return None if failed is None else _failed(name, failed, notes)
 
     async def count(self) -> int:
-        return sum(found.count for found in await self._read(*map(_counting, (self._store.jobs, self._store.delayed))))
+        return sum(
+            found.count for found in await self._read(*map(self._counting, (self._store.jobs, self._store.delayed)))
+        )
 
     async def counts(self) -> dict[JobState, int]:
         store = self._store
-        counted = map(_counting, (store.jobs, store.delayed, store.failed))
-        jobs, delayed, failed, taken = await self._read(*counted, calls.range_request(prefix=store.taken))
+        counted = map(self._counting, (store.jobs, store.delayed, store.due, store.failed))
+        jobs, delayed, due, failed, taken = await self._read(*counted, calls.range_request(prefix=store.taken))
         running = sum(bool(claim.value) for claim in taken.items)
         return {
-            "waiting": jobs.count - taken.count,
+            "waiting": jobs.count - taken.count + due.count,
             "running": running,
-            "delayed": delayed.count + taken.count - running,
+            "delayed": delayed.count - due.count + taken.count - running,
             "failed": failed.count,
         }
 
@@ -99,12 +107,12 @@ class JobReader:
         store = self._store
         areas = {
             None: (store.jobs, store.delayed, store.failed),
-            "waiting": (store.jobs,),
+            "waiting": (store.jobs, store.due),
             "running": (store.taken,),
             "delayed": (store.taken, store.delayed),
             "failed": (store.failed,),
         }
-        return [(area, Pages(calls.range_request(prefix=area), page=16)) for area in areas[checked_state(state)]]
+        return [(area, Pages(self._range(area), page=16)) for area in areas[checked_state(state)]]
 
     async def page(self, area: bytes, pages: Pages) -> list[JobInfo] | None:
         """Return the next jobs of an area; None at its end."""
@@ -116,6 +124,10 @@ class JobReader:
             return []
         if area == store.delayed:
             return [_delayed(key, item)[0] for key, item in items.items()]
+        if area == store.due:
+            keys = [store.parse_due(item.key)[1] for item in items.values()]
+            due = [(key, await self._get(store.delayed + key)) for key in keys]
+            return [_delayed(key, item)[0] for key, (item,) in due if item is not None]
         if area == store.failed:
             notes = await self._beside(store.failed_notes, items)
             return [_failed(key, item, notes.get(key))[0] for key, item in items.items()]
@@ -124,6 +136,17 @@ class JobReader:
             return [_queued(key, item, claim, notes)[0] for key, (item, claim, notes) in found if item is not None]
         claims, notes = await self._beside(store.taken, items), await self._beside(store.notes, items)
         return [_queued(key, item, claims.get(key), notes.get(key))[0] for key, item in items.items()]
+
+    def _range(self, area: bytes) -> rpc_pb2.RangeRequest:
+        """Read an area. Of the due times, read only those that have passed: their jobs wait for a worker."""
+        if area == self._store.due:
+            return calls.range_request(area, b"%b%016x" % (area, time.time_ns()))
+        return calls.range_request(prefix=area)
+
+    def _counting(self, area: bytes) -> rpc_pb2.RangeRequest:
+        request = self._range(area)
+        request.count_only = True
+        return request
 
     async def _get(self, *keys: bytes) -> list[KeyValue | None]:
         return [found.first for found in await self._read(*map(calls.get_request, keys))]
@@ -148,12 +171,6 @@ def checked_state(state: JobState | None) -> JobState | None:
     return state
 
 
-def _counting(prefix: bytes) -> rpc_pb2.RangeRequest:
-    request = calls.range_request(prefix=prefix)
-    request.count_only = True
-    return request
-
-
 def _encoded(job_id: str) -> bytes:
     if not isinstance(job_id, str):
         raise ConfigError(f"the ID of a job is {job_id!r}; it must be a text")
@@ -171,7 +188,8 @@ def _queued(key: bytes, item: KeyValue, claim: KeyValue | None, stored: KeyValue
 
 def _delayed(key: bytes, item: KeyValue) -> tuple[JobInfo, Notes]:
     notes, value = split_delayed(item)
-    return _info(item, value, id_of(key).decode(), "delayed", notes.earlier, notes), notes
+    state: JobState = "waiting" if notes.due_ns < time.time_ns() else "delayed"
+    return _info(item, value, id_of(key).decode(), state, notes.earlier, notes), notes
 
 
 def _failed(job_id: bytes, item: KeyValue, stored: KeyValue | None) -> tuple[JobInfo, Notes]:

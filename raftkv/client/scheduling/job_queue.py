@@ -13,7 +13,7 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, Duration, seconds_of
-from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState, checked_state
+from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
 from raftkv.client.scheduling.jobs import AsyncJob, Job
 from raftkv.client.scheduling.worker import Dispatcher, Worker
@@ -112,9 +112,9 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
             value: as for `AsyncClient.put`.
             id: an ID of your choice, of up to 200 bytes. While a job with this ID is waiting, delayed or running,
                 nothing is added.
-            delay: seconds or a `timedelta`, before which the job does not begin.
+            delay: seconds, a `timedelta` or a text such as "5m", before which the job does not begin.
             at: the same as a `datetime` with a time zone.
-            timeout: seconds.
+            timeout: seconds for this request. The job's run time is limited by `time_limit` of the worker's queue.
         """
         due_ns = _due_ns(delay, at)
         key = new_key(id, due_ns)
@@ -144,9 +144,11 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """Return the number of jobs in each state: "waiting", "running", "delayed" and "failed"."""
         return await self._reader(timeout).counts()
 
-    async def find(self, job_id: str, *, timeout: float | None = None) -> JobInfo | None:
-        """Return the job with an ID; None if it is finished, was deleted, or never existed."""
-        found = await self._reader(timeout).find(job_id)
+    async def find(self, job_id: str, *, state: JobState | None = None, timeout: float | None = None) -> JobInfo | None:
+        """Return the job with an ID; None if it is finished, was deleted, never existed, or is not in the given `state`.
+        If a new job has the ID of a failed one, only `state="failed"` returns the failed one.
+        """
+        found = await self._reader(timeout).find(job_id, state)
         return None if found is None else found[0]
 
     async def jobs(self, state: JobState | None = None, *, timeout: float | None = None) -> AsyncIterator[JobInfo]:
@@ -168,7 +170,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """Return a failed job to the queue, with all its attempts. Returns False if no failed job has this ID, or if an
         unfinished job has it too.
         """
-        found = await self._reader(timeout).find_failed(job_id)
+        found = await self._reader(timeout).find(job_id, "failed")
         return found is not None and await self._add(self._store.retry(*found), timeout)
 
     async def delete(self, job_id: str, *, state: JobState | None = None, timeout: float | None = None) -> bool:
@@ -176,8 +178,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         `job.lost`, and cannot finish it. With `state`, only a job in this state is deleted.
         """
         reader = self._reader(timeout)
-        find = reader.find_failed if checked_state(state) == "failed" else reader.find
-        while (found := await find(job_id)) is not None and state in (None, found[0].state):
+        while (found := await reader.find(job_id, state)) is not None:
             job, notes = found
             if (await self._client.sender.send(calls.txn(self._store.delete(job, notes.due_ns)), timeout)).succeeded:
                 return True

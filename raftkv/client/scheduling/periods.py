@@ -141,17 +141,20 @@ def seconds_of(period: Period) -> int:
     Raises:
         ConfigError: the period is not a whole number of seconds greater than 0.
     """
-    seconds: object = period
-    if isinstance(period, str) and (found := re.fullmatch(r"(\d+)([smhd])", period)):
-        seconds = int(found[1]) * UNITS_S[found[2]]
-    elif isinstance(period, timedelta):
-        seconds = period.total_seconds()
+    seconds = in_seconds(period)
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or seconds < 1 or seconds != int(seconds):
         raise ConfigError(
             f'period is {period!r}; it must be whole seconds, a text such as "30s", "5m", "2h" or "1d", or a cron '
             'expression with five fields such as "0 3 * * *"'
         )
     return int(seconds)
+
+
+def in_seconds(duration: object) -> object:
+    """Convert a `timedelta` or a text such as "5m" to seconds. Anything else is returned unchanged."""
+    if isinstance(duration, str) and (found := re.fullmatch(r"(\d+)([smhd])", duration)):
+        return int(found[1]) * UNITS_S[found[2]]
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def next_run(last: int, now: float, periods: Interval | Cron, missed: Missed, grace_s: float) -> int:

@@ -11,12 +11,10 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from datetime import timedelta
 from typing import Any, Final
 
 from raftkv.client import calls
 from raftkv.client.coordination.loop_tasks import CLEANUP_S
-from raftkv.client.limits import is_between
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.sending import Sender
@@ -123,14 +121,6 @@ class RunInProgress:
                 self._period_s,
             )
             self._warn_after_s *= 2
-
-
-def checked_time_limit(limit: float | timedelta | None) -> float | None:
-    """Return a time limit in seconds, or raise ConfigError unless it is positive, or None for no limit."""
-    seconds = limit.total_seconds() if isinstance(limit, timedelta) else limit
-    if seconds is not None and not is_between(0, seconds, 1e9):
-        raise ConfigError(f"time_limit is {limit!r}; allowed: seconds greater than 0, a timedelta, or None")
-    return seconds
 
 
 def check_function(job: Callable[[Any], Any]) -> None:

@@ -48,6 +48,19 @@ def test_a_delayed_job_begins_after_its_delay(kv: raftkv.Client, name: str) -> N
     assert kv.count(prefix=name) == 0
 
 
+def test_a_job_whose_delay_has_passed_is_waiting_even_without_a_worker(kv: raftkv.Client, name: str) -> None:
+    queue = kv.queue(name, pauses="1m", time_limit="5m")
+    queue.put("", id="later", delay="2h")
+    queue.put("", id="due", delay=0.001)
+
+    wait_for(lambda: found(queue, "due").state == "waiting", "the end of the delay")
+
+    assert queue.counts() == {"waiting": 1, "running": 0, "delayed": 1, "failed": 0}
+    assert [job.id for job in (*queue.jobs("waiting"), *queue.jobs("delayed"))] == ["due", "later"]
+    assert not queue.delete("due", state="delayed")
+    assert queue.delete("due", state="waiting")
+
+
 async def test_an_idle_worker_gets_a_job_that_is_added_with_a_delay(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         queue = kv.queue(name)
@@ -439,7 +452,7 @@ def test_jobs_that_were_claimed_in_advance_keep_their_attempts(
     [
         ({"attempts": 0}, {}, "attempts is 0"),
         ({"pauses": []}, {}, r"a pause is \[\]"),
-        ({"pauses": "5s"}, {}, "a pause is '5s'"),
+        ({"pauses": "5 s"}, {}, "a pause is '5 s'"),
         ({"time_limit": 0}, {}, "time_limit is 0"),
         ({}, {"delay": float("nan")}, "delay is nan"),
         ({}, {"at": datetime(2030, 1, 1)}, "with a time zone"),
