@@ -20,7 +20,7 @@ from django_tasks.signals import task_finished
 import raftkv
 from raftkv.adapters.django.tasks import RaftkvBackend, backend_of
 from tests.adapters import shop
-from tests.support import PROGRAM_S, WAIT_S
+from tests.support import PROGRAM_S, WAIT_S, wait_for
 
 Configure = Callable[..., RaftkvBackend]
 
@@ -103,6 +103,18 @@ def test_a_task_fails_if_the_queue_gives_up_its_job(configure: Configure) -> Non
     result.refresh()
     assert (result.status, result.errors[0].traceback) == ("FAILED", "the worker died")
     assert result.finished_at.tzinfo is result.enqueued_at.tzinfo is None
+
+
+def test_a_task_fails_at_its_time_limit(configure: Configure) -> None:
+    backend = configure(time_limit=0.01, attempts=1)
+    result = shop.add.enqueue(1, 2)
+    job = backend.queue("default").get(timeout=WAIT_S)
+    wait_for(lambda: backend.get_result(result.id).status == "FAILED", "the time limit")
+
+    backend.run(job)
+
+    result.refresh()
+    assert (result.status, result.errors[0].traceback) == ("FAILED", "the time limit of 0.01 s has passed")
 
 
 def test_a_task_that_the_worker_cannot_import_stays_in_the_queue(

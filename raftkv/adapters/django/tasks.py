@@ -45,7 +45,7 @@ else:
     from django_tasks.exceptions import TaskResultDoesNotExist
     from django_tasks.utils import normalize_json
 
-QUEUE_OPTIONS: Final = ("attempts", "pauses", "ttl")
+QUEUE_OPTIONS: Final = ("attempts", "pauses", "ttl", "time_limit")
 RESULT_TTL: Final = timedelta(days=7)
 JSON_BYTES_MAX: Final = 512 << 10
 """Maximum size of the arguments, and of the return value. With the errors, both must fit in one request."""
