@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict
 from datetime import datetime
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,6 +48,7 @@ raftkv queue retry mails --all
 """
 DELETE_EXAMPLES = """
 raftkv queue delete mails order-4711
+raftkv queue delete mails order-4711 --state failed     keeps a new job with the same ID
 raftkv queue delete mails --state failed
 """
 SCHEDULES_EXAMPLES = "raftkv queue schedules\n"
@@ -62,7 +64,7 @@ queue = LazyGroup(
 @takes("QUEUE", f"queue count takes the name of one queue; {HOW_TO_FIND}")
 def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay."""
-    is_json = wants_json(settings)
+    is_json = _wants_json(settings)
     with _opened(settings, arguments[0]) as jobs:
         counts = jobs.counts()
     click.echo(json.dumps(counts) if is_json else ", ".join(f"{count} {state}" for state, count in counts.items()))
@@ -80,7 +82,7 @@ def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState |
     TIME is when a delayed job is due, and otherwise when the job last failed. In JSON, a value that is not UTF-8 is in
     the field value_base64.
     """
-    is_json = wants_json(settings)
+    is_json = _wants_json(settings)
     with _opened(settings, arguments[0]) as jobs:
         found = jobs.jobs(state)
         shown = islice(found, limit or None)
@@ -97,14 +99,18 @@ def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState |
 
 @queue.subcommand("show", "Show a job with its value and its last error.", examples=SHOW_EXAMPLES)
 @takes("QUEUE ID", "queue show takes the name of a queue and the ID of a job")
-def queue_show(settings: Settings, arguments: tuple[str, ...]) -> None:
+@click.option("--state", type=STATE, help="Show the job only if it is waiting, running, delayed or failed.")
+def queue_show(settings: Settings, arguments: tuple[str, ...], state: JobState | None) -> None:
     """Show a job with its value, and the error, time, worker and traceback of its last failure."""
-    is_json = wants_json(settings)
+    is_json = _wants_json(settings)
     name, job_id = arguments
     with _opened(settings, name) as jobs:
-        job = jobs.find(job_id)
-    if job is None:
-        raise Failure(f'the queue "{name}" has no job "{job_id}"; finished jobs are not kept')
+        job = jobs.find(job_id, state=state)
+        if job is None:
+            kind = f"{state} job" if state else "job"
+            raise Failure(f'the queue "{name}" has no {kind} "{job_id}"; finished jobs are not kept')
+        if state is None and job.state != "failed" and jobs.find(job_id, state="failed") is not None:
+            click.echo("a failed job has the same ID; --state failed shows it", err=True)
     if is_json:
         _echo_json(_fields(job))
         return
@@ -123,24 +129,23 @@ def queue_retry(settings: Settings, arguments: tuple[str, ...], is_all: bool) ->
     if bool(ids) == is_all:
         raise bad_arguments("queue retry takes either the IDs of jobs or --all")
     with _opened(settings, name) as jobs:
-        refusal = "is not among the failed jobs, or an unfinished job has the same ID"
-        _change(settings, ids or [job.id for job in jobs.jobs("failed")], jobs.retry, "retried", refusal)
+        _change(settings, ids or [job.id for job in jobs.jobs("failed")], partial(_retry, jobs), "retried")
 
 
 @queue.subcommand("delete", "Delete jobs of a queue.", examples=DELETE_EXAMPLES)
-@takes("QUEUE [ID]...", "queue delete takes the name of a queue, and the IDs of jobs or --state")
-@click.option("--state", type=STATE, help="Delete all jobs that are waiting, running, delayed or failed.")
+@takes("QUEUE [ID]...", "queue delete takes the name of a queue, and the IDs of jobs, --state or both")
+@click.option("--state", type=STATE, help="Delete only waiting, running, delayed or failed jobs; without IDs, all.")
 def queue_delete(settings: Settings, arguments: tuple[str, ...], state: JobState | None) -> None:
-    """Delete jobs. A running job is not interrupted, but its worker cannot finish it."""
+    """Delete jobs. A running job is not interrupted, but its worker cannot finish it.
+
+    If a failed and an unfinished job have the same ID, --state must choose one of them.
+    """
     name, *ids = arguments
-    if bool(ids) == bool(state):
-        raise bad_arguments("queue delete takes either the IDs of jobs or --state")
+    if not ids and not state:
+        raise bad_arguments("queue delete takes the IDs of jobs, --state or both")
     with _opened(settings, name) as jobs:
-        if ids:
-            _change(settings, ids, jobs.delete, "deleted", "does not exist")
-        else:
-            ids = [job.id for job in jobs.jobs(state)]
-            _change(settings, ids, lambda job_id: jobs.delete(job_id, state=state), "deleted", None)
+        chosen = ids or [job.id for job in jobs.jobs(state)]
+        _change(settings, chosen, partial(_delete, jobs, state), "deleted", is_strict=bool(ids))
 
 
 @queue.subcommand("schedules", "List the schedules with their last and next run.", examples=SCHEDULES_EXAMPLES)
@@ -151,7 +156,7 @@ def queue_schedules(settings: Settings) -> None:
     The next run is unknown for a schedule that only release 55c204a has run, and for a cron expression if the extra
     `cron` is not installed here.
     """
-    is_json = wants_json(settings)
+    is_json = _wants_json(settings)
 
     from raftkv.client.scheduling.registry import stored_schedules
     from raftkv.client.threads.forwarding import finished
@@ -172,22 +177,47 @@ def _opened(settings: Settings, name: str) -> Iterator[JobQueue]:
         yield kv.queue(name)
 
 
+def _wants_json(settings: Settings) -> bool:
+    """The format `table` is the same as `simple`, which prints lists as tables."""
+    return settings.write_out != "table" and wants_json(settings)
+
+
+def _retry(jobs: JobQueue, job_id: str) -> str | None:
+    if jobs.retry(job_id):
+        return None
+    if jobs.find(job_id, state="failed") is None:
+        return "is not among the failed jobs"
+    return "cannot be retried while an unfinished job has the same ID"
+
+
+def _delete(jobs: JobQueue, state: JobState | None, job_id: str) -> str | None:
+    if state is None and jobs.find(job_id, state="failed") is not None:
+        if (job := jobs.find(job_id)) is not None and job.state != "failed":
+            return f"is the ID of a failed and a {job.state} job; choose with --state failed or --state {job.state}"
+        state = "failed"  # A new job might get this ID before the deletion.
+    if jobs.delete(job_id, state=state):
+        return None
+    return f"is not among the {state} jobs" if state else "does not exist"
+
+
 def _change(
-    settings: Settings, ids: Sequence[str], change: Callable[[str], bool], verb: str, refusal: str | None
+    settings: Settings, ids: Sequence[str], change: Callable[[str], str | None], verb: str, *, is_strict: bool = True
 ) -> None:
-    """Apply `change` to jobs, and print their number. If it returns False, `refusal` is the error, unless it is None."""
-    is_json, changed = wants_json(settings), 0
+    """Apply `change` to jobs, and print their number. It returns None, or the reason why it has left a job unchanged,
+    which is an error if `is_strict`.
+    """
+    is_json, changed = _wants_json(settings), 0
     with ThreadPoolExecutor(CONCURRENT_CHANGES) as threads:
         for first in range(0, len(ids), ROWS_AT_A_TIME):
             if first and sys.stderr.isatty():
                 click.echo(f"{first} of {len(ids)}\r", nl=False, err=True)
             part = ids[first : first + ROWS_AT_A_TIME]
-            for job_id, is_changed in zip(part, threads.map(change, part), strict=True):
-                changed += is_changed
-                if refusal and not is_changed:
+            for job_id, refusal in zip(part, threads.map(change, part), strict=True):
+                changed += refusal is None
+                if refusal and is_strict:
                     click.echo(f'Error: job "{_printable(job_id)}" {refusal}', err=True)
     click.echo(json.dumps({verb: changed}) if is_json else f"{verb} {changed} of {len(ids)} jobs")
-    if refusal and changed < len(ids):
+    if is_strict and changed < len(ids):
         raise AlreadyReported
 
 

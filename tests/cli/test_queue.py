@@ -43,7 +43,7 @@ def name(kv: Client) -> str:
 
 
 def test_list_prints_one_line_for_each_job(call: Command, name: str) -> None:
-    lines = call("list", name).out.decode().splitlines()
+    lines = call("list", name, "-w", "table").out.decode().splitlines()
 
     assert [line.split()[:3] for line in lines] == [
         ["ID", "STATE", "ATTEMPTS"],
@@ -82,7 +82,22 @@ def test_retry_reports_the_jobs_that_it_cannot_retry(call: Command, name: str) -
     outcome = call("retry", name, "--all")
 
     assert (outcome.code, outcome.out) == (1, b"retried 1 of 2 jobs\n")
-    assert outcome.err.startswith(b'Error: job "bob" ')
+    assert outcome.err == b'Error: job "bob" cannot be retried while an unfinished job has the same ID\n'
+    assert call("retry", name, "cy").err == b'Error: job "cy" is not among the failed jobs\n'
+
+
+def test_show_points_to_a_failed_job_with_the_same_id(call: Command, name: str) -> None:
+    assert call("show", name, "bob").err == b"a failed job has the same ID; --state failed shows it\n"
+    assert b"no route" in call("show", name, "bob", "--state", "failed").out
+
+
+def test_delete_needs_a_state_if_two_jobs_have_the_id(call: Command, kv: Client, name: str) -> None:
+    refused = call("delete", name, "ann", "bob")
+
+    assert (refused.code, refused.out) == (1, b"deleted 1 of 2 jobs\n")
+    assert refused.err.endswith(b"choose with --state failed or --state waiting\n")
+    assert call("delete", name, "bob", "cy", "--state", "failed").err.endswith(b'"cy" is not among the failed jobs\n')
+    assert [(job.id, job.state) for job in kv.queue(name).jobs()] == [("bob", "waiting"), ("cy", "delayed")]
 
 
 def test_deleting_the_failed_jobs_keeps_a_waiting_job_with_the_same_id(call: Command, kv: Client, name: str) -> None:
@@ -92,7 +107,7 @@ def test_deleting_the_failed_jobs_keeps_a_waiting_job_with_the_same_id(call: Com
     assert [(job.id, job.state) for job in kv.queue(name).jobs()] == [("bob", "waiting")]
 
 
-@pytest.mark.parametrize("words", ["retry q", "retry q a --all", "delete q", "delete q a --state failed", "show q"])
+@pytest.mark.parametrize("words", ["retry q", "retry q a --all", "delete q", "show q"])
 def test_a_command_that_does_not_name_its_jobs_clearly_is_refused(call: Command, words: str) -> None:
     assert call(*words.split()).code == 128
 
