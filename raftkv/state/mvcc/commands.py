@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import groupby
 from typing import TypeVar, cast
 
@@ -138,15 +139,13 @@ def _delete_range(
     """Delete a range as part of the current write. Returns the number of keys, and the serialized field `prev_kvs` if
     it was requested.
     """
-    store.operation_counts.deletes += 1
     keys: list[bytes] = []
     versions: list[bytes] = []
     if not request.range_end:
-        if (packed := store.latest(request.key)) is not None:
-            work.count_deletion()
-            store.delete(request.key, _unpack_version(packed)[4])
+        if (packed := _delete_key(store, request.key, work)) is not None:
             keys, versions = [request.key], [packed]
     else:
+        store.operation_counts.deletes += 1
         with_leases: list[Slice] = []
         for number, piece in enumerate(work.select(store, request.key, request.range_end), start=1):
             keys += piece.keys
@@ -170,6 +169,15 @@ def _delete_range(
         if answers.is_break_due():
             yield
     return len(keys), previous
+
+
+def _delete_key(store: Store, key: bytes, work: Allowance) -> bytes | None:
+    """Delete one key as part of the current write. Returns its last version; None if it did not exist."""
+    store.operation_counts.deletes += 1
+    if (packed := store.latest(key)) is not None:
+        work.count_deletion()
+        store.delete(key, _unpack_version(packed)[4])
+    return packed
 
 
 def _leased(pieces: list[Slice]) -> Iterator[tuple[bytes, int]]:
@@ -249,9 +257,8 @@ def is_compare_and_put(request: rpc_pb2.TxnRequest) -> bool:
     compares, success = request.compare, request.success
     if len(compares) != 1 or len(success) != 1:
         return False
-    compare, put = compares[0], success[0].request_put
-    is_one_number = bool(compare.key) and not compare.range_end and compare.target != Compare.VALUE
-    return is_one_number and 0 < len(put.key) <= KEY_BYTES_MAX and not reads_previous(put)
+    put = success[0].request_put
+    return _is_one_number(compares[0]) and 0 < len(put.key) <= KEY_BYTES_MAX and not reads_previous(put)
 
 
 def _compare_and_put(store: Store, request: rpc_pb2.TxnRequest, work: Allowance) -> int:
@@ -260,7 +267,7 @@ def _compare_and_put(store: Store, request: rpc_pb2.TxnRequest, work: Allowance)
     """
     compare, put = request.compare[0], request.success[0].request_put
     packed, lease = store.latest(compare.key), put.lease
-    holds = _holds_without_keys(compare) if packed is None else _compare_numbers(compare, _unpack_version(packed))
+    holds = _holds_for(compare, packed)
     if not holds or (lease and not store.leases.exists(lease)) or not work.count_comparison(packed is not None):
         return 0
     store.put(put.key, put.value, lease)
@@ -343,9 +350,23 @@ def _run(store: Store, plan: _Plan, results: ResponseParts | None, work: Allowan
                 answer = rpc_pb2.TxnResponse()
                 answer.responses.add().response_put.header.revision = store.read_revision
                 results.add(answer.SerializeToString() * len(puts))
-        else:
-            for step in steps:
+            continue
+        for step in steps:
+            if isinstance(step, rpc_pb2.DeleteRangeRequest) and not (step.range_end or step.prev_kv):
+                deleted = _delete_key(store, step.key, work) is not None
+                if results is not None:
+                    results.add(_deletion_result(store.read_revision, int(deleted)))
+            else:
                 yield from _run_step(store, step, results, work, answers)
+
+
+@lru_cache(maxsize=4)
+def _deletion_result(revision: int, deleted: int) -> bytes:
+    """Return the serialized result of a deletion in a txn. Most deletions of a txn have the same one."""
+    answer = rpc_pb2.TxnResponse()
+    deletion = answer.responses.add().response_delete_range
+    deletion.header.revision, deletion.deleted = revision, deleted
+    return answer.SerializeToString()
 
 
 def _run_step(
@@ -414,9 +435,26 @@ Compare = rpc_pb2.Compare
 def succeeds(store: Store, request: rpc_pb2.TxnRequest, work: Allowance, revision: int) -> Generator[bytes, None, bool]:
     """Return whether all comparisons of a txn hold at `revision`, in steps; see `Allowance.match_in_steps`."""
     for compare in request.compare:
+        if _is_one_number(compare):  # A short way, with the same result and the same work as `_holds`.
+            packed = store.version_at(compare.key, revision)
+            if work.count_comparison(packed is not None):
+                if not _holds_for(compare, packed):
+                    return False
+                if work.is_break_due():
+                    yield b""
+                continue
         if not (yield from _holds(store, compare, work, revision)):
             return False
     return True
+
+
+def _is_one_number(compare: rpc_pb2.Compare) -> bool:
+    return bool(compare.key) and not compare.range_end and compare.target != Compare.VALUE
+
+
+def _holds_for(compare: rpc_pb2.Compare, packed: bytes | None) -> bool:
+    """Return whether a comparison of numbers holds for a version of a key; None stands for a missing key."""
+    return _holds_without_keys(compare) if packed is None else _compare_numbers(compare, _unpack_version(packed))
 
 
 def _holds(store: Store, compare: rpc_pb2.Compare, work: Allowance, revision: int) -> Generator[bytes, None, bool]:

@@ -286,6 +286,6 @@ def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
         return found
 
     short = results("short")
-    monkeypatch.setattr(commands, "is_compare_and_put", lambda _: False)
+    monkeypatch.setattr(Allowance, "count_comparison", lambda *_, **__: False)
 
     assert short == results("general")
