@@ -85,7 +85,7 @@ class QueueRequests:
         if len(bids) > 1 and not any(bid.job.notes.begun_by for bid in bids):
             done = await self._try(self.store.claim_all([(bid.job, bid.lease.id, bid.token) for bid in bids]))
             if done is not None and done.succeeded:
-                return done.revision, done.responses[::2]
+                return done.revision, done.responses[: len(bids)]
         request = rpc_pb2.TxnRequest(success=[self.store.claim(bid.job, bid.lease.id, bid.token) for bid in bids])
         done = await self._try(request) or await self.transact(request)
         return done.revision, [one.responses[0] for one in done.responses if isinstance(one, TxnResult)]

@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from raftkv.client import calls
+from raftkv.client.operation import TXN, Operation
 from raftkv.client.scheduling.job_store import JobStore, StoredJob
 from raftkv.client.sending import Sender
 from raftkv.errors import Cancelled, Outcome, RequestError
@@ -46,9 +46,11 @@ class Finisher:
         if len(group) == 1 and not group[0][1].cancelled():  # A cancelled caller would send nothing.
             _resolve(group, False)
             return
-        request = self._store.finish_all([job for job, _ in group])
+        request = self._store.finish_all([job for job, _ in group]).SerializeToString()
+        operation: Operation[bool] = Operation(TXN, request, lambda response: response.succeeded)
         try:
-            _resolve(group, (await self._home.usable().perform(calls.txn(request), self._timeout)).succeeded)
+            is_done = await self._home.usable().perform(operation, self._timeout)
+            _resolve(group, is_done)
         except RequestError as error:
             is_refused = error.outcome is Outcome.NOT_APPLIED and not isinstance(error, TimeoutError)
             _resolve(group, False if is_refused else error)

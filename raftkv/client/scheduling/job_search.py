@@ -34,7 +34,10 @@ FRESH_S: Final = 1.0
 SPREAD: Final = 12
 """A worker with rivals chooses among this many times as many jobs as it needs."""
 RIVALS_S: Final = 2.0
-"""After losing a job, a worker assumes for this long that it has rivals."""
+"""After losing a job, a worker assumes for this long that it has rivals. If it claims several jobs at a time, this time
+begins again whenever a read shows that others have taken jobs of its last page. Otherwise, it would return to the oldest
+jobs after each such time, and lose a whole batch.
+"""
 HESITATION_MIN_S: Final = 0.005
 HESITATION_MAX_S: Final = 0.05
 LOOKAHEAD_NS: Final = 60 * 10**9
@@ -109,7 +112,7 @@ class JobSearch:
 
     async def _read(self, wanted: int) -> None:
         """Read the next free jobs, or begin to watch the queue if there are none."""
-        self._free.clear()
+        passed_over, self._free = self._free, {}
         if time.monotonic() >= self._ids_swept_until:
             await self._sweep_ids()
         has_rivals = time.monotonic() <= self._rivals_until
@@ -124,6 +127,10 @@ class JobSearch:
             self._skips_until = time.monotonic() + max(FRESH_S, 10 * (time.monotonic() - began))
         await self._promote(page.due)
         self._free = {job.key: job for job in page.free}
+        if has_rivals and wanted > 1 and page.free:
+            last = page.free[-1].key
+            if any(key < last and key not in self._free for key in passed_over):
+                self._rivals_until = time.monotonic() + RIVALS_S
         self._fresh_until = time.monotonic() + FRESH_S
         self.backlog = page.free_count if page.free else 0
         if not page.free:

@@ -268,18 +268,26 @@ class JobStore:
         an earlier copy of this request has created it.
         """
         claim = self.taken + job.key
-        writes = self._take(job, lease, token)
+        request = self.claim_all([(job, lease, token)])
+        request.compare.append(_missing(claim))
         if job.notes.begun_by is not None:
-            writes.append(_put(self.notes + job.key, bytes(job.notes)))
-        request = TxnRequest(compare=[_unchanged(job.item), _missing(claim)], success=writes, failure=[_get(claim)])
+            request.success.append(_put(self.notes + job.key, bytes(job.notes)))
+        request.failure.append(_get(claim))
         return RequestOp(request_txn=request)
 
     def claim_all(self, bids: Sequence[tuple[StoredJob, int, bytes]]) -> TxnRequest:
         """Take all of several jobs or none, given with the arguments of `claim`. A job that was free is still free if
-        its key is unchanged, because every claim writes this key.
+        its key is unchanged, because every claim writes this key. The first results are the jobs.
         """
-        writes = [write for bid in bids for write in self._take(*bid)]
-        return TxnRequest(compare=[_unchanged(job.item) for job, _, _ in bids], success=writes)
+        request = TxnRequest()  # Filling in a message takes half the time of copying other messages into it.
+        for job, _, _ in bids:
+            request.compare.add(key=job.item.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
+            count = request.success.add().request_put
+            count.key, count.ignore_value, count.prev_kv = job.item.key, True, True
+        for job, lease, token in bids:  # A node applies consecutive puts without options in one step.
+            claim = request.success.add().request_put
+            claim.key, claim.value, claim.lease = self.taken + job.key, token, lease
+        return request
 
     def undo_claim(self, job: StoredJob, token: bytes) -> RequestOp:
         """Return the job of a `claim` that might have succeeded. Its lease might have been revoked in the meantime."""
@@ -308,7 +316,7 @@ class JobStore:
                 request.success.append(deletion)
             else:
                 follow_up.ClearField("compare")
-        request.success.extend(self._finished(job))
+        self._add_finishing(request, job)
         request.failure.append(_get(taken))
         return builder
 
@@ -318,7 +326,8 @@ class JobStore:
         for job in jobs:
             taken = self.taken + job.key
             request.compare.add(key=taken, target=Compare.MOD, mod_revision=job.item.mod_revision)
-            request.success.extend([*self._finished(job), *self._free_id(job.key)])
+            self._add_finishing(request, job)
+            request.success.extend(self._free_id(job.key))
         return request
 
     def release(self, job: StoredJob, notes: Notes) -> TxnRequest:
@@ -352,15 +361,9 @@ class JobStore:
     def _is_leftover(self, index: KeyValue) -> list[Compare]:
         return [_unchanged(index), _missing(self.jobs + index.value), _missing(self.delayed + index.value)]
 
-    def _take(self, job: StoredJob, lease: int, token: bytes) -> list[RequestOp]:
-        count = PutRequest(key=job.item.key, ignore_value=True, prev_kv=True)
-        claim = PutRequest(key=self.taken + job.key, value=token, lease=lease)
-        return [RequestOp(request_put=count), RequestOp(request_put=claim)]
-
-    def _finished(self, job: StoredJob) -> list[RequestOp]:
-        if job.notes is NO_NOTES:
-            return [_delete(job.item.key), _delete(self.taken + job.key)]
-        return self._remove(job.key)
+    def _add_finishing(self, request: TxnRequest, job: StoredJob) -> None:
+        for area in (self.jobs, self.taken) if job.notes is NO_NOTES else (self.jobs, self.taken, self.notes):
+            request.success.add().request_delete_range.key = area + job.key
 
     def _remove(self, key: bytes) -> list[RequestOp]:
         return [_delete(area + key) for area in (self.jobs, self.taken, self.notes)]

@@ -264,6 +264,7 @@ class Dispatcher:
             return
         jobs = self._search.choose(len(seats)) if seats else []
         bids: list[Bid] = []
+        token = f"{this_process()} {secrets.token_hex(8)}".encode()
         for job, (worker, is_ahead) in zip(jobs, seats, strict=False):
             left, lease = worker.rules.attempts - job.attempts_used, worker.valid_lease()
             is_alone = job.notes.has_died and left <= ALONE_ATTEMPTS
@@ -275,7 +276,7 @@ class Dispatcher:
             if is_alone and any(map(_is_recent, self._claims)):
                 await asyncio.sleep(TICK_S)
                 return
-            bids.append(_bid(job, worker, lease, is_ahead=is_ahead, is_alone=is_alone))
+            bids.append(_bid(job, worker, lease, token, is_ahead=is_ahead, is_alone=is_alone))
             if is_alone:
                 break
         self._search.forget(bid.job for bid in bids)
@@ -378,11 +379,9 @@ class Dispatcher:
         self._bids, self._claims = [], {}
 
 
-def _bid(job: StoredJob, worker: Worker, lease: AsyncLease, *, is_ahead: bool, is_alone: bool) -> Bid:
-    process = this_process()
+def _bid(job: StoredJob, worker: Worker, lease: AsyncLease, token: bytes, *, is_ahead: bool, is_alone: bool) -> Bid:
     if job.attempts_used + 1 == worker.rules.attempts:
-        job = StoredJob(job.key, job.item, replace(job.notes, begun_by=process))
-    token = f"{process} {secrets.token_hex(8)}".encode()
+        job = StoredJob(job.key, job.item, replace(job.notes, begun_by=this_process()))
     return Bid(job, token, lease, worker.rules, worker.ready, HOLD_S if is_ahead else TICK_S, is_alone)
 
 
