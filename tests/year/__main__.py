@@ -18,10 +18,10 @@ JUDGED_JOBS_MIN = 1_000_000
 """In a shorter run, the log and the database are still growing to their usual sizes."""
 
 
-def show(month: Month) -> None:
+def show(number: int, month: Month) -> None:
     print(  # noqa: T201
-        f"{month.jobs_per_s:,} jobs/s, member {month.member_mib} MiB, application {month.application_mib} MiB, "
-        f"disk {month.disk_mib} MiB",
+        f"month {number} of {MONTHS}: {month.jobs_per_s:,} jobs/s, member {month.member_mib} MiB, "
+        f"application {month.application_mib} MiB, disk {month.disk_mib} MiB",
         flush=True,
     )
 

@@ -21,6 +21,7 @@ from tests.year import application
 from tests.year.application import CHAINS, job_of
 
 POLL_S = 0.25
+PROGRESS_S = 30
 
 
 @dataclass(frozen=True)
@@ -68,7 +69,9 @@ class Host:
             end_all([member_of(self.home)], grace_s=0)
 
 
-def run_year(directory: Path, *, jobs: int, months: int, quota: str, report: Callable[[Month], object]) -> list[Month]:
+def run_year(
+    directory: Path, *, jobs: int, months: int, quota: str, report: Callable[[int, Month], object]
+) -> list[Month]:
     """Do at least `jobs` jobs. The member of the first host is never restarted, so its memory would show a leak.
 
     Raises:
@@ -91,7 +94,7 @@ def run_year(directory: Path, *, jobs: int, months: int, quota: str, report: Cal
             if month:
                 _disturb(hosts, month)
             results.append(_work(kv, hosts, -(-jobs // months)))
-            report(results[-1])
+            report(month + 1, results[-1])
         _check(kv, hosts)
     return results
 
@@ -113,7 +116,7 @@ def _steps(kv: raftkv.Client) -> dict[str, int]:
 
 def _work(kv: raftkv.Client, hosts: list[Host], jobs: int) -> Month:
     """Wait until `jobs` more jobs are done."""
-    began = advanced_at = time.monotonic()
+    began = advanced_at = shown_at = time.monotonic()
     first = done = sum(_steps(kv).values())
     while done < first + jobs:
         time.sleep(POLL_S)
@@ -121,6 +124,9 @@ def _work(kv: raftkv.Client, hosts: list[Host], jobs: int) -> Month:
         before, done = done, sum(_steps(kv).values())
         advanced_at = time.monotonic() if done > before else advanced_at
         assert time.monotonic() < advanced_at + PROGRAM_S, "no job is done any more"
+        if advanced_at > shown_at + PROGRESS_S:
+            print(f"  {done - first:,} of this month's {jobs:,} jobs", file=sys.stderr, flush=True)  # noqa: T201
+            shown_at = advanced_at
     host = hosts[0]
     sizes = memory_bytes(member_of(host.home).pid)[0], memory_bytes(host.process.pid)[0], allocated_bytes(host.home)
     return Month(round((done - first) / (time.monotonic() - began)), *(round(size / MIB) for size in sizes))
