@@ -28,6 +28,7 @@ from raftkv.raft.types import HardState, Membership
 from raftkv.state.machine import Bootstrap, MemberTable, StateMachine
 from raftkv.state.machine.successors import current_member
 from raftkv.state.mvcc.environment import DATA_FILE
+from raftkv.state.mvcc.offline_summary import has_values
 from raftkv.storage import DataDir, Identity, Wal
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.discovery import ask_for_roster
@@ -197,6 +198,8 @@ def _members_without_leader(data_dir: DataDir) -> int:
     wal.close()
     if found.entries or found.base.index or found.hard_state != HardState():
         return 0  # This member has voted or followed a leader.
+    if has_values(data_dir.state_path / DATA_FILE):
+        return 0  # It was restored. Opening the state here too would double the time of its first start.
     machine = StateMachine.open(data_dir.state_path)
     try:
         has_data = machine.applied_index > 0 or machine.revision > 1

@@ -12,6 +12,7 @@ import lmdb
 from raftkv.errors import CorruptionError
 from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.hashing import Databases, hash_view
+from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.lmdb_library import LMDB_09, lmdb_errors
 from raftkv.state.mvcc.schema import COUNTERS, COUNTERS_KEY, VERSION, unseal
 
@@ -31,6 +32,15 @@ class Summary:
     revision: int
     keys: int
     meta: bytes | None
+
+
+def has_values(path: Path) -> bool:
+    """Return whether a data file exists and contains a value, without checking all of it. Raises StorageError."""
+    if not path.exists() or path.stat().st_size == 0:
+        return False
+    with PageFile(path) as file:
+        values = file.subtrees().get(b"revisions")
+    return values is not None and values.entries > 0
 
 
 def summarize(path: Path, *, meta_key: bytes) -> Summary:

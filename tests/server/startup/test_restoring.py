@@ -292,12 +292,16 @@ def test_restoring_a_database_without_its_log_needs_a_flag(tmp_path: Path) -> No
     machine.close()
 
 
-def test_a_restored_node_keeps_its_data_with_another_initial_cluster(small: Path, tmp_path: Path) -> None:
+def test_a_restored_node_keeps_its_data_with_another_initial_cluster(
+    small: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     restore(small, config(tmp_path / "data"))
     other = replace(config(tmp_path / "data"), has_data=True, initial_cluster={"n1": ("http://10.0.0.1:2380",)})
     data_dir = DataDir.open(tmp_path / "data", create=None)
 
-    assert correct_first_members(other, data_dir) is None
+    with monkeypatch.context() as patch:
+        patch.delattr(StateMachine, "open")  # Opening a large state takes seconds.
+        assert correct_first_members(other, data_dir) is None
 
     data_dir.close()
     machine = StateMachine.open(tmp_path / "data/state")
