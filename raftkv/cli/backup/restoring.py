@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import functools
 import json
 import math
 import os
@@ -12,7 +13,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -28,7 +29,7 @@ from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
 
 if TYPE_CHECKING:
     from raftkv.backup.lost import LostWrite
-    from raftkv.backup.restore import Restored
+    from raftkv.backup.restore import Fencing, Restored
     from raftkv.config import ServerConfig
     from raftkv.pb.backup_pb2 import Stamp
 
@@ -48,7 +49,37 @@ raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 backup take-over /v
 LOST_EXAMPLES = "raftkv backup lost s3://backups/raftkv /mnt/n1.raftkv /mnt/n2.raftkv -w json > lost.json\n"
 
 
+@dataclass(frozen=True, kw_only=True)
+class _NewMember:
+    """The flags that describe the member of the new cluster."""
+
+    data_dir: str
+    name: str
+    peer_urls: str
+    keep_revision: bool
+    keep_leases: bool
+
+    def config(self) -> ServerConfig:
+        from raftkv.config import DEFAULT_PEER_URL, ServerConfig, parse_urls
+
+        urls = parse_urls(self.peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
+        data_dir = Path(self.data_dir or f"{self.name}.raftkv")
+        return ServerConfig(name=self.name, data_dir=data_dir, initial_advertise_peer_urls=urls)
+
+    def fencing(self) -> Fencing:
+        from raftkv.backup.restore import Fencing
+
+        return Fencing(keeps_revision=self.keep_revision, keeps_leases=self.keep_leases)
+
+
 def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the flags of `_NewMember` to a command, which receives them as `member`."""
+
+    @functools.wraps(function)
+    def collected(*context: object, **given_flags: Any) -> None:
+        member = _NewMember(**{name: given_flags.pop(name) for name in _NewMember.__annotations__})
+        function(*context, member=member, **given_flags)
+
     options = (
         click.option("--data-dir", default="", metavar="DIR", help="Data directory to create.  [default: NAME.raftkv]"),
         click.option("--name", default="default", metavar="NAME", help="Name of this member.  [default: default]"),
@@ -61,11 +92,8 @@ def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
         ),
         flag("--keep-revision", help="Do not raise the revision. Revisions and fencing tokens can then repeat."),
         flag("--keep-leases", help="Let clients renew their leases, even those of locks that were released later."),
-        key_file_option,
     )
-    for option in reversed(options):
-        function = option(function)
-    return function
+    return functools.reduce(lambda inner, option: option(inner), reversed(options), collected)
 
 
 @command("restore", examples=RESTORE_EXAMPLES)
@@ -74,17 +102,14 @@ def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
 @click.option("--time", "moment", metavar="TIME", help="Restore the state at '2026-05-22 14:03 +02:00', or '10m ago'.")
 @click.option("--timeline", type=Integer(minimum=1), help="Timeline to restore, if several contain the state.")
 @_new_member_options
+@key_file_option
 def restore(
     settings: Settings,
     arguments: tuple[str, ...],
     revision: int | None,
     moment: str | None,
     timeline: int | None,
-    data_dir: str,
-    name: str,
-    peer_urls: str,
-    keep_revision: bool,
-    keep_leases: bool,
+    member: _NewMember,
     key_file: str,
 ) -> None:
     """Restore ARCHIVE to the data directory of a new cluster with one member. Start it with `raftkv serve`, and the
@@ -104,8 +129,8 @@ def restore(
     from raftkv.backup.times import parse_moment
 
     target = Target(revision=revision or 0, time=math.inf if moment is None else parse_moment(moment, time.time()))
-    config = _config(name, data_dir, peer_urls)
-    fencing = restoring.Fencing(keeps_revision=keep_revision, keeps_leases=keep_leases)
+    config = member.config()
+    fencing = member.fencing()
     with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
         result = restoring.restore(archive, config, target, fencing, timeline=timeline or 0, progress=progress)
     _show(result, config, is_json)
@@ -115,6 +140,7 @@ def restore(
 @takes("ARCHIVE [-- SERVE-FLAG...]", "backup take-over needs an argument: a directory, or s3://BUCKET/NAME")
 @work_dir_option
 @_new_member_options
+@key_file_option
 @flag("--yes", help="Do not ask for a confirmation.")
 @flag("--force", help="Do not check whether the old cluster still answers.")
 @flag("--without-archive", help="Use only the work directory, because the archive cannot be read.")
@@ -124,11 +150,7 @@ def take_over(
     settings: Settings,
     arguments: tuple[str, ...],
     work_dir: str,
-    data_dir: str,
-    name: str,
-    peer_urls: str,
-    keep_revision: bool,
-    keep_leases: bool,
+    member: _NewMember,
     key_file: str,
     yes: bool,
     force: bool,
@@ -151,11 +173,10 @@ def take_over(
 
     from raftkv.backup import take_over as taking
     from raftkv.backup.archive import Archive
-    from raftkv.backup.restore import Fencing
     from raftkv.backup.times import shown
     from raftkv.backup.work_directory import WorkDirectory
 
-    config = _config(name, data_dir, peer_urls)
+    config = member.config()
     if not Path(work_dir).is_dir():
         raise Failure(f"there is no directory {work_dir}; allowed: the --work-dir of raftkv backup run")
     if not force:
@@ -175,7 +196,7 @@ def take_over(
             None if without_archive else archive,
             WorkDirectory(Path(work_dir)),
             config,
-            Fencing(keeps_revision=keep_revision, keeps_leases=keep_leases),
+            member.fencing(),
             confirm=ask,
             progress=progress,
         )
@@ -202,13 +223,6 @@ def _check_gone(settings: Settings) -> None:
             how = f"answers ({answer.message})" if isinstance(answer, RequestError) else "has a leader"
             raise Failure(f"the old cluster still {how} at {endpoint}; stop it first, or pass --force")
         click.echo(f"{endpoint}: {answer.message}", err=True)
-
-
-def _config(name: str, data_dir: str, peer_urls: str) -> ServerConfig:
-    from raftkv.config import DEFAULT_PEER_URL, ServerConfig, parse_urls
-
-    urls = parse_urls(peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
-    return ServerConfig(name=name, data_dir=Path(data_dir or f"{name}.raftkv"), initial_advertise_peer_urls=urls)
 
 
 def _serve(config: ServerConfig) -> list[str]:
