@@ -99,12 +99,13 @@ def _expired_names(archive: Archive, span: Span, base: Base) -> Iterator[str]:
     """Yield the objects before a base, including those that an interrupted deletion or upload has left."""
     for number in range(1, span.number):
         yield from archive.place.names(f"{number:06d}")
-    # The segment before the base stays, because it might be the end of the timeline.
+    # The segment before the base stays, because it might be the end of the timeline. The verification expects the
+    # whole log of a timeline that still has its first base.
     limits = {
         "timelines": timeline_name(span.number),
         f"{span.number:06d}/bases": base_name(span.number, base.number),
         f"{span.number:06d}/parts": f"{span.number:06d}/parts/{base.number:08d}",
-        f"{span.number:06d}/log": segment_name(span.number, base.segment - 1),
+        f"{span.number:06d}/log": segment_name(span.number, base.segment - 1 if base.number > 1 else 1),
         "expired": expired_name(span.number, base.number),
     }
     for folder, limit in limits.items():

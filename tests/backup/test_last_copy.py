@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+import math
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
 
-from raftkv.backup import bases, source, take_over
+from raftkv.backup import bases, source, take_over, verifying
 from raftkv.backup.archive import Archive, Span, copy_of, expired_name, no_progress, timeline_name
 from raftkv.backup.board import Board, Contact, Options
 from raftkv.backup.errors import BackupError
@@ -77,6 +79,16 @@ def test_an_expired_timeline_counts_only_in_an_archive_with_the_same_origin(
     other.write(expired_name(2, 1), b"")
 
     assert other.has_had(first) == is_related
+
+
+def test_a_late_first_base_that_is_old_causes_no_deletion_that_looks_like_damage(own: Archive) -> None:
+    span = own.span(1)
+    late = copy_of(span.bases[0])
+    late.segment = span.segment_count + 2
+
+    verifying.expire(own, [replace(span, bases=(late,))], [], math.inf, no_progress)
+
+    assert verifying.verify(own, own.spans(), no_progress) == []
 
 
 def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work: WorkDirectory) -> None:
