@@ -156,12 +156,14 @@ class BaseKeeper:
             base.size_bytes = self._download(contact.endpoint)
             self._download_s = time.monotonic() - began
             base.parts = math.ceil(base.size_bytes / PART_BYTES)
-            end = self._next_contact(span).stamp.end
+            end = self._next_contact(span, base).stamp.end
             revision = snapshot_status(self._path).summary.revision
             self._upload(span, base)
             index = self._index_of_snapshot(span, index_min=max(span.end.index, contact.stamp.index))
             base.stamp.CopyFrom(Stamp(begin=contact.stamp.begin, end=end, index=index, revision=revision))
-            self._wait_until(lambda: self._span_of(span).end.index >= index)
+            self._wait_until(lambda: self._has_ended(span) or self._span_of(span).end.index >= index)
+            if has_ended := self._has_ended(span):
+                self._next_contact(span, base)
         except BaseException:
             with suppress(BackupError):  # The parts expire with the next base, and the first error is the useful one.
                 self._delete_parts(span, base)
@@ -174,6 +176,8 @@ class BaseKeeper:
             self._delete_parts(span, base)  # Another process was faster.
         if self._board.needs_base:
             self._repaired_at = time.monotonic()
+        if has_ended:  # The pause after a failure keeps frequent gaps from causing one download after another.
+            raise BackupError(f"a gap in the log has ended timeline {span.number} while its base was stored")
         self._look(span)
 
     def _download(self, endpoint: str) -> int:
@@ -206,15 +210,26 @@ class BaseKeeper:
             raise BackupError("the snapshot is from another cluster, or from a member that is behind")
         return seal.meta.index
 
-    def _next_contact(self, span: Span) -> Contact:
-        """Return a response to a read that began after this call. It proves that the cluster was not replaced."""
+    def _next_contact(self, span: Span, base: Base) -> Contact:
+        """Return a response to a read that began after this call. It proves that the cluster was not replaced.
+
+        The first base of a timeline is also stored after a gap, although the log might not reach it. Otherwise nothing
+        could be restored from a cluster that has a gap during each download.
+        """
+        board = self._board
         for _ in range(2):  # The first read might have begun earlier.
-            before = self._board.contact
-            self._wait_until(lambda: self._board.contact is not before)  # noqa: B023 - called in this iteration
-        contact = self._board.contact
-        if contact is None or contact.timeline_id != span.timeline.id:
-            raise BackupError(f"timeline {span.number} has ended before its base was stored")
-        return contact
+            before = board.contact
+            self._wait_until(lambda: (now := board.contact) is not None and now is not before)  # noqa: B023 - called here
+        if (confirmed := board.confirmed()) is not None:
+            current, contact = confirmed
+            is_after_gap = base.number == 1 and span.number in board.gapped and current.number in board.gapped
+            if current.timeline.id == span.timeline.id or is_after_gap:
+                return contact
+        raise BackupError(f"timeline {span.number} has ended before its base was stored")
+
+    def _has_ended(self, span: Span) -> bool:
+        current = self._board.span
+        return current is not None and current.timeline.id != span.timeline.id
 
     def _span_of(self, earlier: Span) -> Span:
         span = self._board.span

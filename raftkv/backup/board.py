@@ -49,6 +49,7 @@ class Board:
 
     Attributes:
         span: the timeline that is being written, up to the last segment that is known to be stored.
+        gapped: the numbers of the last timelines of which this process knows that only gaps separate them.
         base: the newest base of a timeline.
         needs_base: set if the archive cannot be restored beyond some damage, until a new base is stored.
         restored: the last stamp that the standby has reached, with the ID of its timeline.
@@ -58,6 +59,7 @@ class Board:
 
     span: Span | None = None
     contact: Contact | None = None
+    gapped: range = range(0)
     base: Base | None = None
     needs_base: bool = False
     restored: tuple[int, Stamp] | None = None

@@ -59,7 +59,8 @@ class Loss:
 class _Disk:
     machine: StateMachine
     certain_revision: int
-    member_count: int
+    member_ids: frozenset[int]
+    """The owners of all disks that were compared."""
 
 
 def find_loss(
@@ -114,7 +115,7 @@ def find_loss(
             f"the archive ends at revision {replay.machine.revision}, so users, and deletions in a compacted history, "
             "are compared with that state"
         )
-    if 2 * disk.member_count <= len(old.membership.voters):
+    if 2 * len(disk.member_ids & old.membership.voters) <= len(old.membership.voters):
         warnings.append(f"the list is complete only with the disks of most of the {len(old.membership.voters)} voters")
     if old.compact_revision > after_revision:
         warnings.append("the history is compacted, so only the last change of each key is listed")
@@ -147,7 +148,8 @@ def _latest_of(data_dirs: Sequence[Path], scratch: Path, opened: ExitStack, prog
                 opened.push(closer.pop_all())
                 best, spare = machine, "b" if spare == "a" else "a"
     assert best is not None, "no data directory is given"
-    return _Disk(best, certain_revision, len(paths))
+    owners = (DataDir.identity_in(path) for path in paths)
+    return _Disk(best, certain_revision, frozenset(owner.member_id for owner in owners if owner))
 
 
 def _are_strangers(one: StateMachine, other: StateMachine) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -96,8 +97,14 @@ class _StatusWriter:
         self._board = board
         self._written_at = -math.inf
         self._news: object = None
+        self._lock = threading.Lock()
+        """Keeps a slow write from replacing the last status, which another thread writes when the process stops."""
 
     def step(self, *, is_forced: bool = False) -> None:
+        with self._lock:
+            self._write(is_forced)
+
+    def _write(self, is_forced: bool) -> None:
         span = self._board.span
         status = self._board.status(str(self._archive))
         if span is None or span is not self._board.span or not status.base:

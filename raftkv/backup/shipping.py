@@ -38,7 +38,7 @@ CLOCK_ERROR_MAX_S: Final = 5.0
 
 
 class Shipper:
-    """Keeps the latest timeline of the archive up to date. It owns `board.span` and `board.contact`."""
+    """Keeps the latest timeline of the archive up to date. It owns `board.span`, `contact` and `gapped`."""
 
     def __init__(self, archive: Archive, source: Source, work: WorkDirectory, board: Board, options: Options) -> None:
         self._archive = archive
@@ -107,7 +107,9 @@ class Shipper:
             present = self._source.present()
             self._source.read(span.timeline, present.start, span.stamp.revision)  # Another member might have responded.
             log.warning("times from %s until now cannot be restored: %s", shown(span.stamp.begin), gap)
-            return self._begin(present, span.number, str(gap))
+            first = self._board.gapped.start if span.number in self._board.gapped else span.number
+            span = self._begin(present, span.number, str(gap))
+            self._board.gapped = range(first, span.number + 1)
         return span
 
     def _begin(self, timeline: Timeline, after: int, reason: str) -> Span:
@@ -193,6 +195,7 @@ class Receiver:
     def run(self) -> None:
         """Receive until the process stops, or until the cluster does not continue the timeline."""
         pause_s = min(READ_PAUSE_MAX_S, self._interval_s / READS_PER_INTERVAL)
+        can_repeat_last = True
         while True:
             is_last, began = self._board.stopping.is_set() or not self.is_wanted, time.monotonic()
             try:
@@ -202,6 +205,9 @@ class Receiver:
             except BackupError as error:
                 self._board.set_problem("receiving", str(error))
                 is_busy = False
+                if is_last and can_repeat_last:  # One slow response must not lose the writes before a clean stop.
+                    can_repeat_last = False
+                    continue
             else:
                 self._board.set_problem("receiving", "")
             if is_last:

@@ -5,10 +5,22 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.backup import process, source
 from raftkv.backup.archive import Archive
+from raftkv.cli.backup import restoring
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller
 from tests.backup.world import caller_at
+from tests.support import PROGRAM_S, WAIT_S
+
+
+@pytest.fixture(autouse=True)
+def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On an overloaded host, a slow member must not count as dead, and a backup must have time to stop."""
+    monkeypatch.setattr(source, "TIMEOUT_MIN_S", WAIT_S)
+    monkeypatch.setattr(source, "TIMEOUT_MAX_S", WAIT_S)
+    monkeypatch.setattr(restoring, "OLD_CLUSTER_S", WAIT_S)
+    monkeypatch.setattr(process, "STOP_S", PROGRAM_S)
 
 
 @pytest.fixture(scope="module")

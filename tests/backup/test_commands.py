@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,17 +14,15 @@ import pytest
 import raftkv as library
 from raftkv.backup.archive import Archive
 from raftkv.cli.backup import reverting
+from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.key_ranges import prefix_end
 from raftkv.state.machine import StateMachine
+from raftkv.storage import DataDir
 from tests.backup.make_archive import KEY
-from tests.backup.world import EVERYTHING, FORMAT_1, Result, backing_up, put, raftkv, wait_restored
+from tests.backup.world import EVERYTHING, FORMAT_1, at, backing_up, caller_at, put, raftkv, wait_restored
 from tests.support import wait_for
-
-
-def at(caller: Caller, *arguments: object) -> Result:
-    return raftkv("--endpoints", caller.endpoints[0], *arguments)
 
 
 def values(caller: Caller, prefix: bytes) -> dict[bytes, bytes]:
@@ -156,6 +155,24 @@ def test_a_take_over_is_repeated_after_a_failure(caller: Caller, archive: Archiv
     assert (failed.code, repeated.code, archive.span(2).timeline.parent_revision) == (1, 0, revision), repeated
     with closing(StateMachine.open(tmp_path / "new/state")) as machine:
         assert machine.range(EVERYTHING).kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+
+
+@pytest.mark.long
+def test_lost_counts_only_the_disks_of_voters_as_a_majority(archive: Archive, tmp_path: Path) -> None:
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster, caller_at([cluster.endpoint("n1")]) as caller:
+        cluster.up()
+        with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+            wait_restored(board)
+        put(caller, "lost")
+        cluster.kill("n1")
+
+        of_voter = raftkv("backup", "lost", archive, cluster.data_path("n1"))
+        with closing(DataDir.open(cluster.data_path("n1"), create=None)) as data_dir:
+            data_dir.change_owner(replace(data_dir.identity, member_id=7))
+        of_learner = raftkv("backup", "lost", archive, cluster.data_path("n1"))
+
+    assert ('put "lost" "v"' in of_voter.out, "warning" in of_voter.err) == (True, False), of_voter
+    assert "complete only with the disks of most of the 1 voters" in of_learner.err
 
 
 @pytest.mark.long

@@ -10,14 +10,16 @@ from pathlib import Path
 import pytest
 
 from raftkv.backup import shipping, verifying
-from raftkv.backup.archive import Archive, no_progress, segment_name
+from raftkv.backup.archive import Archive, base_name, no_progress, segment_name
 from raftkv.backup.errors import BackupError
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
+from raftkv.backup.source import Gap, Source
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
-from tests.backup.world import EVERYTHING, backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
+from raftkv.pb.backup_pb2 import Position, ReadResponse, Timeline
+from tests.backup.world import EVERYTHING, at, backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
 from tests.server.tie_breakers.test_minio import minio  # noqa: F401 - a fixture
 from tests.support import needs, wait_for
 
@@ -97,7 +99,7 @@ def test_the_spool_is_shipped_after_another_process_has_begun_a_timeline(
         for number in range(3):
             revision = put(caller, f"spooled/{number}")
             wait_for(lambda: board.contact.stamp.revision == revision)  # noqa: B023 - called in this iteration
-        assert raftkv("--endpoints", caller.endpoints[0], "backup", "new-timeline", archive).code == 0
+        assert at(caller, "backup", "new-timeline", archive).code == 0
         place.is_working.set()
         wait_for(lambda: board.span.number == 2)
 
@@ -119,6 +121,34 @@ def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive:
     assert keys_at(archive, tmp_path / "state", Target(revision=before)).header.revision == before
     with pytest.raises(BackupError, match="does not contain this state; allowed: timeline 1"):
         keys_at(archive, tmp_path / "state", Target(revision=before + 2))
+
+
+def test_a_gap_during_the_upload_of_the_first_base_does_not_discard_it(
+    caller: Caller, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def put_and_cause_a_gap(name: str, data: bytes, *, replaces: bool = False) -> bool:
+        if name.startswith("000001/parts/") and not has_gap.is_set():
+            has_gap.set()
+            put(caller, "only in the base")
+            wait_for(lambda: archive.timeline_numbers()[-1] == 2)
+        return store(name, data, replaces=replaces)
+
+    def read_up_to_the_gap(self: Source, timeline: Timeline, after: Position, revision: int) -> ReadResponse:
+        found = read(self, timeline, after, revision)
+        if has_gap.is_set() and timeline.number == 1 and found.entries:
+            raise Gap("compacted")
+        return found
+
+    archive, has_gap, read = Archive(Directory(tmp_path / "archive")), threading.Event(), Source.read
+    store = archive.place.put
+    monkeypatch.setattr(archive.place, "put", put_and_cause_a_gap)
+    monkeypatch.setattr(Source, "read", read_up_to_the_gap)
+
+    with backing_up(archive, caller.endpoints, tmp_path / "work"):
+        wait_for(lambda: (tmp_path / "archive" / base_name(1, 1)).exists())
+
+    assert keys_at(archive, tmp_path / "state", timeline=1).kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert faults_of(archive) == []
 
 
 def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archive: Archive, tmp_path: Path) -> None:
@@ -165,12 +195,53 @@ def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_requ
             wait_problem(board, "it was created again")
             refused = keys_at(archive, tmp_path / "state")
 
-            assert raftkv("--endpoints", caller.endpoints[0], "backup", "new-timeline", archive).code == 0
+            assert at(caller, "backup", "new-timeline", archive).code == 0
 
             wait_restored(board)
     assert [kv.key for kv in refused.kvs] == [b"precious"]
     assert not keys_at(archive, tmp_path / "state").kvs
     assert keys_at(archive, tmp_path / "state", timeline=1).kvs == refused.kvs
+
+
+@pytest.mark.long
+def test_a_second_cluster_is_refused_while_the_first_one_continues(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    with (
+        LocalCluster.temporary(nodes=1, proxy=False) as empty,
+        backing_up(archive, caller.endpoints, tmp_path / "one") as first,
+    ):
+        empty.up()
+        wait_restored(first)
+        with backing_up(archive, [empty.endpoint("n1")], tmp_path / "two") as second:
+            wait_problem(second, "is not backed up, because it has the ID")
+            wait_restored(first, put(caller, "first cluster"))
+
+    assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert (len(archive.spans()), faults_of(archive)) == (1, [])
+
+
+@pytest.mark.long
+def test_with_authentication_the_backup_needs_only_its_role(archive: Archive, tmp_path: Path) -> None:
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster:
+        cluster.up()
+        with caller_at([cluster.endpoint("n1")], ("root", "secret")) as root:
+            for user, role in (("root", "root"), ("saver", "raftkv-backup")):
+                root.call(paths.USER_ADD, name=user, password="secret")
+                root.call(paths.ROLE_ADD, name=role)
+            root.call(paths.USER_GRANT_ROLE, user="root", role="root")
+            root.call(paths.AUTH_ENABLE)
+            with backing_up(archive, root.endpoints, tmp_path / "work", ("saver", "secret")) as board:
+                wait_problem(board, "permission denied")
+                root.call(paths.USER_GRANT_ROLE, user="saver", role="raftkv-backup")
+                wait_restored(board)
+                root.call(paths.USER_CHANGE_PASSWORD, name="saver", password="secret")  # This ends its login.
+                wait_restored(board, revision := put(root, "guarded"))
+                wait_for(lambda: any(one.restored_revision == revision for one in root.call(paths.NODE_REPORT).backups))
+
+    restored = raftkv("backup", "restore", archive, "--data-dir", tmp_path / "new").out
+    assert f"restored revision {revision} " in restored
+    assert "users and passwords are those of that time" in restored
 
 
 @pytest.mark.long

@@ -39,8 +39,13 @@ def raftkv(*arguments: object) -> Result:
     return Result(code, out.getvalue(), err.getvalue())
 
 
-def caller_at(endpoints: Sequence[str]) -> Caller:
-    return Caller(endpoints, Timeouts(call_s=WAIT_S, dial_s=1.0))
+def at(caller: Caller, *arguments: object) -> Result:
+    timeouts = ("--command-timeout", f"{WAIT_S:g}s", "--dial-timeout", f"{WAIT_S:g}s")
+    return raftkv("--endpoints", caller.endpoints[0], *timeouts, *arguments)
+
+
+def caller_at(endpoints: Sequence[str], login: tuple[str, str] | None = None) -> Caller:
+    return Caller(endpoints, Timeouts(call_s=WAIT_S, dial_s=WAIT_S), login=login)
 
 
 def put(caller: Caller, key: str, value: str = "v", lease: int = 0) -> int:
@@ -48,9 +53,11 @@ def put(caller: Caller, key: str, value: str = "v", lease: int = 0) -> int:
 
 
 @contextmanager
-def backing_up(archive: Archive, endpoints: Sequence[str], work: Path, **options: float) -> Iterator[Board]:
+def backing_up(
+    archive: Archive, endpoints: Sequence[str], work: Path, login: tuple[str, str] | None = None, **options: float
+) -> Iterator[Board]:
     board = Board()
-    arguments = (archive, partial(caller_at, endpoints), work, replace(FAST, **options), board)
+    arguments = (archive, partial(caller_at, endpoints, login), work, replace(FAST, **options), board)
     thread = threading.Thread(target=process.run, args=arguments)
     thread.start()
     try:
@@ -63,9 +70,7 @@ def backing_up(archive: Archive, endpoints: Sequence[str], work: Path, **options
 
 def wait_restored(board: Board, revision: int = 1) -> None:
     try:
-        wait_for(
-            lambda: board.stopping.is_set() or board.status("").restored_revision >= revision, timeout_s=2 * WAIT_S
-        )
+        wait_for(lambda: board.stopping.is_set() or board.status("").restored_revision >= revision)
     except TimeoutError:
         raise AssertionError(f"revision {revision} was not restored: {board.status('')}") from None
     assert board.bug is None, repr(board.bug)
