@@ -54,6 +54,8 @@ def check_that_it_reads_from_its_cache(connection: Connection) -> None:
 def check_that_it_takes_our_manifest(connection: Connection) -> None:
     for document in yaml.safe_load_all(MANIFEST.read_text()):
         connection.call("POST", f"{PLACES[document['kind']]}?fieldValidation=Strict", document)
+    backup = yaml.safe_load(MANIFEST.with_name("backup.yaml").read_text())
+    connection.call("POST", "/apis/apps/v1/namespaces/default/deployments?fieldValidation=Strict&dryRun=All", backup)
 
     def members() -> list[str]:
         found = connection.call("GET", f"{PODS}?labelSelector=app=raftkv")["items"]
