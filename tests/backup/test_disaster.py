@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 
 from benchmarks import disaster
@@ -15,3 +19,12 @@ def test_a_take_over_loses_only_what_it_announces_and_the_old_disks_list_it() ->
 
 def test_restores_match_the_cluster_across_an_election_a_compaction_and_a_killed_backup() -> None:
     assert disaster.points(disaster.parse(["points", "--count", "10"]))["timelines"] == 1
+
+
+def test_the_backup_continues_after_kills_at_its_first_steps() -> None:
+    """This proof has a process of its own, because it leaves a fork server running."""
+    command = [sys.executable, "-m", "benchmarks.disaster", "kills", "--count", "2"]
+
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
+
+    assert '"steps": 2' in done.stdout, done.stderr
