@@ -79,8 +79,11 @@ class AsyncHome:
         return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
 
 
-async def repeated(home: EngineProvider, make: Callable[[], Operation[T]], timeout: float) -> T:
-    """Send a repeatable operation, if necessary several times, for up to `timeout` seconds.
+async def repeated(
+    home: EngineProvider, make: Callable[[], Operation[T]], timeout: float, *, logger: logging.Logger = log
+) -> T:
+    """Send a repeatable operation, if necessary several times, for up to `timeout` seconds. If that is infinite, the
+    first failure is a warning of `logger`.
 
     Raises:
         RequestError: the request was rejected, or no server answered in time.
@@ -100,7 +103,7 @@ async def repeated(home: EngineProvider, make: Callable[[], Operation[T]], timeo
                     ) from None
                 raise
             if math.isinf(timeout) and not is_told:
-                log.warning("a call without a time limit waits for a server: %s", error)
+                logger.warning("a call without a time limit waits for a server: %s", error)
                 is_told = True
             await asyncio.sleep(PAUSE_S)
 

@@ -130,7 +130,7 @@ class QueueRequests:
                 return
 
     async def _send(self, make: Callable[[], Operation[T]]) -> T:
-        return await retried_while_busy(lambda: repeated(self.home, make, math.inf))
+        return await retried_while_busy(lambda: repeated(self.home, make, math.inf, logger=log))
 
 
 @dataclass(slots=True, eq=False)
@@ -162,6 +162,7 @@ class Claim:
         is_ending: whether a request that finishes or returns the job was sent, and has not failed.
         is_ended: whether the worker has finished the job, or has decided to return it.
         is_timed_out: whether the time limit has ended the attempt.
+        is_on_thread: whether a thread runs the job, so that the time limit cannot interrupt it.
     """
 
     def __init__(self, requests: QueueRequests, bid: Bid, item: KeyValue) -> None:
@@ -170,7 +171,7 @@ class Claim:
         self.entry = QueueEntry(requests.store.taken + bid.job.key, item.mod_revision, bid.lease.id, item.mod_revision)
         self.taken_at = time.monotonic()
         self.began_at: float | None = None
-        self.is_ending = self.is_ended = self.is_timed_out = False
+        self.is_ending = self.is_ended = self.is_timed_out = self.is_on_thread = False
         self._requests = requests
         self._is_deleted = self._is_withdrawn = False
         self._listeners: set[Callable[[], None]] = set()
@@ -233,7 +234,8 @@ class Claim:
         """End the attempt because of its time limit."""
         reason = f"the time limit of {self.bid.rules.time_limit_s:g} s has passed"
         if not self.is_timed_out:
-            log.error("job %s of %r has failed: %s", self.job.id, self._requests.store.label, reason)
+            stuck = "; its thread cannot be interrupted, and is still busy with it" if self.is_on_thread else ""
+            log.error("job %s of %r has failed: %s%s", self.job.id, self._requests.store.label, reason, stuck)
         self.is_timed_out = self.is_ending = self.is_ended = True
         self._tell_if_over()
         await self.fail(reason)

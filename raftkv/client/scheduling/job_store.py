@@ -35,7 +35,7 @@ from raftkv.errors import ConfigError
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 
-DIED: Final = "the worker died or lost its lease"
+DIED: Final = "the worker died or lost its lease, or ended without finishing the job"
 ID_BYTES_MAX: Final = 200
 DUE_PAGE: Final = 32
 """Number of delayed jobs that a worker moves to the waiting jobs at a time."""

@@ -252,6 +252,7 @@ class Job(TakenJob):
     def __init__(self, *job: Any) -> None:
         super().__init__(*job)
         claim = self._claim
+        claim.is_on_thread = True
         self.lost = LeaseLostEvent(lambda: claim)
 
     done = blocking(AsyncJob.done)

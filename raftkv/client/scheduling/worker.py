@@ -366,7 +366,14 @@ class Dispatcher:
             self._home.discard(self)
 
     def end_with_client(self) -> Operation[None] | None:
-        """Return the jobs that have not begun, so that they keep their attempts."""
+        """Return the jobs that have not begun, so that they keep their attempts. Warn about unfinished ones."""
+        begun = [claim for claim in list(self._claims) if claim.began_at is not None]
+        if unfinished := [claim.job.id for claim in begun if not claim.is_ending and not claim.is_ended]:
+            log.warning(
+                "the client is closed with unfinished jobs of %r (%d, such as %s), so their attempts have failed; "
+                "finish each job with `with job:`, job.done() or job.fail()",
+                *(self._requests.store.label, len(unfinished), unfinished[0]),
+            )
         unused = [claim.bid for claim in list(self._claims) if claim.began_at is None and claim.withdraw()]
         undo = [self._requests.store.undo_claim(bid.job, bid.token) for bid in (*self._bids, *unused)]
         self._bids, self._claims = [], {}

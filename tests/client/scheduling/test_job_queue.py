@@ -15,9 +15,9 @@ import pytest
 
 import raftkv
 import raftkv.aio
-from raftkv.client.coordination import lease_calls
+from raftkv.client.coordination import lease_calls, loop_tasks
 from raftkv.client.scheduling.job_store import DIED
-from tests.support import WAIT_S, wait_for
+from tests.support import WAIT_S, free_port, wait_for
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
 
@@ -205,6 +205,40 @@ def test_a_job_whose_worker_died_in_the_last_attempt_names_this_worker(kv: raftk
     assert str(failed.worker).endswith(f":{os.getpid()}")
 
 
+def test_closing_a_client_warns_about_its_unfinished_jobs(
+    node: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with raftkv.connect(node) as kv:
+        queue = kv.queue(name, attempts=1)
+        for job_id in ("done", "failed", "forgotten"):
+            queue.put("", id=job_id)
+        queue.get(timeout=WAIT_S).done()
+        queue.get(timeout=WAIT_S).fail()
+        queue.get(timeout=WAIT_S)
+
+    assert f"unfinished jobs of '{name}' (1, such as forgotten)" in caplog.text
+
+
+def test_a_worker_without_a_server_warns_through_the_logger_of_jobs(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Python prints this logger's warnings even if logging is not configured."""
+    monkeypatch.setattr(loop_tasks, "ATTEMPT_MAX_S", 0.05)
+    with raftkv.connect(f"127.0.0.1:{free_port()}") as kv:
+        queue = kv.queue("mails")
+        worker = threading.Thread(target=list, args=(queue,))
+        worker.start()
+
+        wait_for(
+            lambda: any(
+                one.name == "raftkv.jobs" and "waits for a server" in one.getMessage() for one in caplog.records
+            )
+        )
+
+        queue.stop()
+        worker.join()
+
+
 def test_an_orderly_stop_does_not_use_up_the_only_attempt(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, attempts=1)
     queue.put("report")
@@ -279,7 +313,9 @@ def error_of(job: raftkv.Job) -> str:
     return str(raised.value)
 
 
-def test_a_thread_loses_its_job_at_the_time_limit(kv: raftkv.Client, name: str) -> None:
+def test_a_thread_loses_its_job_at_the_time_limit(
+    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
     queue = kv.queue(name, time_limit=0.05, pauses=0)
     job_id = queue.put("hang")
     job = queue.get(timeout=WAIT_S)
@@ -288,6 +324,7 @@ def test_a_thread_loses_its_job_at_the_time_limit(kv: raftkv.Client, name: str) 
 
     assert job.lost.is_set()
     assert found(queue, job_id).error == "the time limit of 0.05 s has passed"
+    assert "its thread cannot be interrupted" in caplog.text
     with pytest.raises(raftkv.LeaseLost, match="time limit"):
         job.done()
 
