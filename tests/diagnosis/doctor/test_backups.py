@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.diagnosis.doctor.backups import in_words
 from raftkv.diagnosis.doctor.summary import examine
 from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy
 
@@ -12,7 +13,8 @@ CURRENT = {"archive": "/backups", "reported_at": NOW - 1, "stored_at": NOW - 2, 
     ("status", "expected"),
     [
         ({}, []),
-        ({"problems": ["the disk is full"]}, ["the backup has a problem: the disk is full"]),
+        ({"problems": ["the disk is full"]}, ["the backup in /backups has a problem: the disk is full"]),
+        ({"problems": ["full"], "reported_at": NOW - 35}, ["the backup in /backups had a problem 35.0 s ago: full"]),
         ({"restored_at": NOW - 3 * 3600}, ["no restore of the backup was proven for 3 hours"]),
         ({"restored_at": 0}, ["no restore of the backup was proven yet"]),
         ({"stored_at": 0, "restored_at": 0}, ["the backup in /backups lacks a base"]),
@@ -21,10 +23,21 @@ CURRENT = {"archive": "/backups", "reported_at": NOW - 1, "stored_at": NOW - 2, 
             ["the backup in /backups lacks the writes of the last 10 minutes"],
         ),
     ],
-    ids=["current", "problem", "unproven", "never proven", "running without a base", "stopped"],
+    ids=["current", "problem", "silent", "unproven", "never proven", "running without a base", "stopped"],
 )
 def test_doctor_judges_the_report_of_a_backup(status: dict[str, object], expected: list[str]) -> None:
     reports = healthy()
     reports["n2"].backups.add(**CURRENT | status)
 
     assert [finding.what for finding in examine(cluster_of(reports))] == expected
+
+
+def test_doctor_names_every_archive_that_can_be_restored() -> None:
+    reports = healthy()
+    for status in ({}, {"archive": "s3://b", "stored_at": NOW - 4}, {"archive": "s3://none", "stored_at": 0}):
+        reports["n2"].backups.add(**CURRENT | status)
+
+    assert [line.partition(";")[0] for line in in_words(cluster_of(reports)).splitlines()] == [
+        "the backup in /backups lacks at most the last 2.0 s",
+        "the backup in s3://b lacks at most the last 4.0 s",
+    ]
