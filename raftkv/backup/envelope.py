@@ -77,7 +77,9 @@ def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
         if key_id != _NO_KEY:
             key = next((key for key in keys if _id_of(key) == key_id), None)
             if key is None:
-                raise MissingKey(f"the object {name} is encrypted; pass a --key-file with the key {key_id.hex()}")
+                why = "the key file has the wrong key" if keys else "no key was given"
+                wanted = f"pass a --key-file with the key whose ID is {key_id.hex()}"
+                raise MissingKey(f"the object {name} is encrypted, and {why}; {wanted}")
             body = _cipher(key, body[:_SALT_BYTES]).decrypt(_NONCE, body[_SALT_BYTES:], head + name.encode())
         return zlib.decompress(body)
     except (InvalidTag, zlib.error):

@@ -7,7 +7,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from raftkv.backup.errors import BackupError
-from raftkv.errors import Code, RequestError
+from raftkv.errors import Code, PermissionDenied, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Timeline
@@ -43,7 +43,10 @@ class Source:
 
     def present(self) -> Timeline:
         """Return a timeline that begins at the end of the cluster's log, without number, ID and reason."""
-        found = self._caller.call(paths.BACKUP_READ)
+        try:
+            found = self._caller.call(paths.BACKUP_READ)
+        except PermissionDenied as error:
+            raise BackupError(f"cannot read the cluster's log: {_reason_of(error)}") from None
         return Timeline(cluster_id=found.header.cluster_id, founder=found.founder, start=found.end, stamp=found.stamp)
 
     def read(self, timeline: Timeline, after: Position, revision: int) -> ReadResponse:
@@ -67,8 +70,7 @@ class Source:
                     self._caller, endpoint, paths.BACKUP_READ, ReadRequest(after=after.index), self._timeout_s
                 )
             except RequestError as error:
-                reason = "its raftkv is too old for a backup" if error.code is Code.UNIMPLEMENTED else error.message
-                failures.append(f"{endpoint}: {reason}")
+                failures.append(f"{endpoint}: {_reason_of(error)}")
                 continue
             if why := _why_other(found, timeline, after, revision):
                 raise OtherHistory(
@@ -97,6 +99,12 @@ def ask(caller: Caller, endpoint: str, path: str, request: Message, timeout_s: f
             raise
     caller.log_in(endpoint, caller.timeouts.call_s)
     return caller.call_at(endpoint, path, request, timeout_s)
+
+
+def _reason_of(error: RequestError) -> str:
+    if error.code is Code.PERMISSION_DENIED:
+        return f"{error.message}; the user needs the role raftkv-backup"
+    return "its raftkv is too old for a backup" if error.code is Code.UNIMPLEMENTED else error.message
 
 
 def differ(one: Position, other: Position) -> bool:

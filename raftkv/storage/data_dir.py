@@ -208,7 +208,7 @@ class DataDir:
 
     @staticmethod
     @contextmanager
-    def held(path: Path) -> Iterator[None]:
+    def held(path: Path, *, advice: str = "stop the member first") -> Iterator[None]:
         """Lock the directory of a stopped member for reading. Nothing in it changes, so its disk can be read-only.
 
         Raises:
@@ -217,7 +217,7 @@ class DataDir:
         with _data_dir_errors(path):
             if FORMAT_FILE not in OS_FILES.listdir(path):
                 raise DataDirError(f"{path} is not a data directory of raftkv: it has no {FORMAT_FILE}")
-        with _shared_lock(path, advice="; from a running member, save a snapshot without --data-dir"):
+        with _shared_lock(path, advice=f"; {advice}"):
             yield
 
     @staticmethod

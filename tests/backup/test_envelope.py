@@ -31,10 +31,10 @@ def test_an_old_key_stays_readable_after_a_new_one_was_put_first() -> None:
 
 
 @pytest.mark.parametrize(
-    ("written", "read"), [([OLD], []), ([OLD], [NEW]), ([], [OLD])], ids=["none", "other", "plain"]
+    ("written", "read", "why"), [([OLD], [], "no key"), ([OLD], [NEW], "wrong key"), ([], [OLD], "not encrypted")]
 )
-def test_a_wrong_key_is_not_taken_for_damage(written: list[bytes], read: list[bytes]) -> None:
-    with pytest.raises(BackupError, match="--key-file") as raised:
+def test_a_wrong_key_is_not_taken_for_damage(written: list[bytes], read: list[bytes], why: str) -> None:
+    with pytest.raises(BackupError, match=f"{why}.*--key-file") as raised:
         unwrap("a", wrap("a", b"content", written), read)
 
     assert not isinstance(raised.value, Damage)

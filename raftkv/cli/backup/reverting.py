@@ -145,3 +145,8 @@ def _show(plan: Plan, revision: int, *, limit: int | None) -> None:
     skipped += f", skipped without --with-leases: {len(plan.with_lease):,}" if plan.with_lease else ""
     changed = f", changed since and kept without --overwrite: {plan.changed:,}" if plan.changed else ""
     click.echo(f"keys to put back from revision {revision}: {len(plan.steps):,}{skipped}{changed}")
+    if plan == Plan() and revision > 1:
+        click.echo(
+            f"no key is missing or changed since revision {revision}; if that revision is the mistake, the state before "
+            f"it is revision {revision - 1}"
+        )

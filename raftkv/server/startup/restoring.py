@@ -43,6 +43,7 @@ from raftkv.storage.recovery import replay
 
 RESTORING = ".restoring"
 SNAPSHOT_PREFIX = ".snapshot-"
+_SNAPSHOT_ADVICE = "from a running member, save a snapshot without --data-dir"
 
 
 def restore(
@@ -213,7 +214,7 @@ def _copy_with_log(
     """Copy a database to an empty directory, and apply its log if it belongs to a stopped member."""
     member = path.absolute().parent.parent
     is_member = skip_hash_check and path.name == DATA_FILE and (member / FORMAT_FILE).exists()
-    with DataDir.held(member) if is_member else nullcontext():
+    with DataDir.held(member, advice=_SNAPSHOT_ADVICE) if is_member else nullcontext():
         if is_member and not without_log:
             _open_copy(member, state).close()
         elif not copy_state(path, state, skip_hash_check=skip_hash_check, progress=progress) and not without_log:
@@ -265,7 +266,7 @@ def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes
     check_host()
     _remove_abandoned_copies(scratch)
     with _directory_for_copy(scratch) as copy:
-        with DataDir.held(data_dir):
+        with DataDir.held(data_dir, advice=_SNAPSHOT_ADVICE):
             machine = _open_copy(data_dir, copy)
         with closing(machine), closing(machine.prepare_snapshot().stream()) as sealed:
             yield exported(sealed)
