@@ -55,6 +55,8 @@ class Board:
         restored: the last stamp that the standby has reached, with the ID of its timeline.
         has_mismatch: whether a replay has differed from the cluster. Nothing is deleted then.
         problems: the current problem of each task.
+        is_ending: set to store what the cluster has committed, and then to stop. A signal handler may set it.
+        last_index: the end of the cluster's log at the first read after that; 0 until then.
     """
 
     span: Span | None = None
@@ -66,6 +68,8 @@ class Board:
     has_mismatch: bool = False
     verified_at: float = 0.0
     problems: dict[str, str] = field(default_factory=dict)
+    is_ending: bool = False
+    last_index: int = 0
     stopping: threading.Event = field(default_factory=threading.Event)
     bug: BaseException | None = None
 
@@ -77,6 +81,12 @@ class Board:
     def base_of(self, span: Span) -> Base | None:
         base = self.base
         return base if base is not None and base.timeline_id == span.timeline.id else None
+
+    @property
+    def has_last_writes(self) -> bool:
+        """Whether the archive can restore everything that was committed when `is_ending` was set."""
+        confirmed = self.confirmed()
+        return bool(confirmed and self.base_of(confirmed[0]) and 0 < self.last_index <= confirmed[0].end.index)
 
     def status(self, archive: str) -> Status:
         problems = sorted(set(self.problems.copy().values()) - {""})
@@ -134,5 +144,6 @@ class Board:
                 self.set_problem(task, str(error))
                 wait_s = min(retry_s, max(1.0, 2 * wait_s))
             else:
-                self.set_problem(task, "")
+                if not self.stopping.is_set():  # Otherwise, the step might have given up.
+                    self.set_problem(task, "")
                 wait_s = pause_s

@@ -14,15 +14,16 @@ from typing import Final
 from raftkv.backup import shipping
 from raftkv.backup.archive import Archive, status_name
 from raftkv.backup.bases import BaseKeeper
-from raftkv.backup.board import Board, Options
+from raftkv.backup.board import Board, Options, log
 from raftkv.backup.errors import BackupError
 from raftkv.backup.source import Source, ask
 from raftkv.backup.standby import StandbyKeeper
 from raftkv.backup.verifying import Verifier
 from raftkv.backup.work_directory import WorkDirectory
-from raftkv.errors import RequestError
+from raftkv.errors import RaftkvError, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
+from raftkv.pb.backup_pb2 import Status
 from raftkv.state.mvcc.lmdb_library import check_host
 
 PAUSE_S: Final = 0.1
@@ -30,12 +31,16 @@ REPORT_S: Final = 2.0
 REPORT_TIMEOUT_S: Final = 0.5
 STATUS_S: Final = 60.0
 """Interval between two writes of the status object, unless it has important news."""
+END_S: Final = 10.0
+"""Time for storing the last writes, and a first base, at an orderly end."""
+END_FAILING_S: Final = 5.0
+"""The same for a process that cannot read the cluster's log or open the archive."""
 STOP_S: Final = 10.0
-"""Time for shipping the last entries when the process stops. The rest stays in the spool for the next start."""
+"""Time for the threads to stop after that. Entries that were not shipped stay in the spool for the next start."""
 
 
 def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, options: Options, board: Board) -> None:
-    """Back up a cluster until `board.stopping` is set. `connect` returns a new caller for the cluster.
+    """Back up a cluster until `board.is_ending` or `board.stopping` is set. `connect` returns a new caller for the cluster.
 
     Raises:
         BackupError: another process uses the work directory.
@@ -60,19 +65,33 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
             with suppress(BackupError):  # The status object only repeats what the log and the members were told.
                 status.step(is_forced=True)
 
+        def report() -> None:
+            def step() -> None:
+                _report(reporter, board.status(str(archive)))
+
+            board.repeat("reporting", step, pause_s=REPORT_S, retry_s=REPORT_S)
+            if board.is_ending:  # The problems of a process end with it. What the archive lacks is still reported.
+                last = board.status(str(archive))
+                last.ClearField("problems")
+                with suppress(RaftkvError):  # The steps have logged it.
+                    _report(reporter, last)
+
         tasks: dict[str, tuple[Callable[[], None], float, float]] = {
             "bases": (bases.step, PAUSE_S, 60.0),
             "verifying": (Verifier(archive, board, options).step, 5 * PAUSE_S, 600.0),
             "status": (status.step, PAUSE_S, STATUS_S),
-            "reporting": (partial(_report, reporter, str(archive), board), REPORT_S, REPORT_S),
         }
-        threads = [board.start(shipping.TASK, ship), board.start("standby", keep_standby)]
+        threads = [
+            board.start(shipping.TASK, ship),
+            board.start("standby", keep_standby),
+            board.start("reporting", report),
+        ]
         threads += [
             board.start(task, partial(board.repeat, task, step, pause_s=pause_s, retry_s=retry_s))
             for task, (step, pause_s, retry_s) in tasks.items()
         ]
         try:
-            board.stopping.wait()
+            _wait_for_end(board)
         finally:
             board.stopping.set()
             deadline = time.monotonic() + STOP_S
@@ -80,13 +99,30 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
                 thread.join(max(0.0, deadline - time.monotonic()))
     if board.bug is not None:
         raise board.bug
+    if board.is_ending and not board.has_last_writes:
+        why = next(filter(None, map(board.problems.get, (shipping.TASK, "receiving", "bases"))), "it took too long")
+        log.error("stopping: the last writes might be missing from %s: %s", archive, why)
 
 
-def _report(caller: Caller, archive: str, board: Board) -> None:
+def _wait_for_end(board: Board) -> None:
+    """Wait until the process is asked to end, and then until the last writes are stored, or cannot be read."""
+    while not board.is_ending:
+        if board.stopping.wait(PAUSE_S):
+            return
+    began = time.monotonic()
+    while not board.has_last_writes:
+        is_failing = board.problems.get("receiving" if board.contact else shipping.TASK)
+        if is_failing and board.contact and board.base:
+            return  # The cluster is probably gone, and the receiver tries again when it stops.
+        if time.monotonic() - began > (END_FAILING_S if is_failing else END_S) or board.stopping.wait(PAUSE_S):
+            return
+
+
+def _report(caller: Caller, status: Status) -> None:
     """Send the status to every member, so that it outlives any one of them."""
     for endpoint in caller.endpoints:
         with suppress(RequestError):  # A member that is down needs no report, and the receiver reports other errors.
-            ask(caller, endpoint, paths.BACKUP_REPORT, board.status(archive), REPORT_TIMEOUT_S)
+            ask(caller, endpoint, paths.BACKUP_REPORT, status, REPORT_TIMEOUT_S)
 
 
 class _StatusWriter:

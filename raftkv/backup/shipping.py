@@ -219,17 +219,20 @@ class Receiver:
         if self._spool.is_full or self._bytes >= 2 * SEGMENT_BYTES:
             self._cut()
             raise BackupError("the buffer for the archive is full, so the cluster's log is not read")
-        segment, asked_at = self._segment, time.time()
+        segment, asked_at, is_ending = self._segment, time.time(), self._board.is_ending
         try:
             found = self._source.read(self._timeline, segment.end, segment.stamps[-1].revision)
         except BackupError:
             self._cut()  # These might be the last entries of a cluster that is gone.
             raise
         self._add(found)
+        if is_ending and not self._board.last_index:
+            self._board.last_index = found.stamp.index
         ahead_s = max(found.stamp.begin - time.time(), asked_at - found.stamp.end)
         text = f"the clocks of this host and of {self._source.endpoint} differ by more than {CLOCK_ERROR_MAX_S:g} s"
         self._board.set_problem("clock", text if ahead_s > CLOCK_ERROR_MAX_S else "")
-        due_s = self._interval_s - early_s if segment.entries else max(IDLE_S, self._interval_s)
+        interval_s = 0.0 if is_ending else self._interval_s
+        due_s = interval_s - early_s if segment.entries else max(IDLE_S, interval_s)
         if is_last or self._bytes >= SEGMENT_BYTES or time.monotonic() - self._cut_at >= due_s:
             self._cut()
         return found.end.index < found.stamp.index or sum(map(len, found.entries)) >= BUSY_BYTES

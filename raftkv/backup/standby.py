@@ -154,7 +154,8 @@ class StandbyKeeper:
         note, base = standby.note, self._board.base_of(span)
         if note is not None and note.taken_to:
             raise BackupError(f"the take-over to {note.taken_to} was interrupted: repeat it")
-        if note is None and self._released_timeline == span.timeline.id:
+        is_unused = base is None and self._board.confirmed() is None  # No process backs up the new cluster yet.
+        if note is None and self._released_timeline and (self._released_timeline == span.timeline.id or is_unused):
             # A new standby of the old cluster would only slow down the start of the new one.
             raise BackupError("the standby was taken over: start this process again, with the new endpoints")
         self._released_timeline = 0

@@ -82,6 +82,7 @@ def take_over(
     revision, notes = revision + bump, list(note.notes)
     if why := _begin_timeline(archive, note, cluster_id, revision):
         notes.append(f"before the new cluster can use this archive, run raftkv backup new-timeline ({why})")
+    notes.append("to back up the new cluster, start raftkv backup run again, with its endpoints")
     return Restored(
         timeline=note.timeline.number, reached=note.stamp, cluster_id=cluster_id, revision=revision, notes=notes
     )

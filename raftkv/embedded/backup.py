@@ -1,7 +1,8 @@
 """Runs `raftkv backup run` beside the member, for the argument `backup` of `raftkv.member`.
 
 The backup has a process of its own, so that its replay does not slow the member. It stops when its standard input ends,
-and therefore also when the member is killed. Every host runs one: they can share an archive, or have one each.
+and therefore also when the member is killed. Every host runs one: they can share an archive, or have one each. The errors
+in its output are passed on to the workers.
 """
 
 from __future__ import annotations
@@ -9,63 +10,94 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import re
 import signal
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from raftkv.embedded.directory import BACKUP_VARIABLE_PREFIX, Home
+from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home
 
 log = logging.getLogger("raftkv")
 
 RESTART_S: Final = 10.0
-STOP_S: Final = 4.0
-"""Time for shipping the last writes before the member stops."""
+PROBLEM_CHARACTERS_MAX: Final = 600
+_ERROR: Final = re.compile(r"(?:\S+ \S+ ERROR (\w+)|Error): (.*)")
+_RECOVERY: Final = re.compile(r"\S+ \S+ INFO (?:(\w+): works again|writing timeline .*)")
 
 
-async def keep_backup(home: Home, arguments: Sequence[str]) -> None:
-    """Run the backup process until this task is cancelled, and start it again whenever it ends."""
+async def keep_backup(home: Home, arguments: Sequence[str], tell: Callable[[str], None]) -> None:
+    """Run the backup process, and start it again whenever it ends. When this task is cancelled, the process first stores
+    the last writes. `tell` gets its latest problem, which is empty if there is none.
+    """
     own = ("--endpoints", f"unix://{home.socket('kv')}", "--work-dir", str(home.directory / "member.standby"))
     login = {name[1:]: value for name, value in os.environ.items() if name.startswith(BACKUP_VARIABLE_PREFIX)}
+    command = (sys.executable, "-P", "-m", "raftkv.embedded.backup", *own, *arguments)
     while True:
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "raftkv.embedded.backup", *own, *arguments),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-            env=os.environ | login,
-        )
-        assert process.stdin is not None
+        ending = asyncio.Event()
+        running = asyncio.create_task(_run(command, os.environ | login, ending, tell))
         try:
-            await _log_output(process)
+            await asyncio.shield(running)  # Even a process that is still starting must store the last writes.
         finally:
-            process.stdin.close()
-            try:
-                await asyncio.wait_for(_log_output(process), STOP_S)
-            except TimeoutError:
-                with suppress(ProcessLookupError):
-                    process.kill()
-        log.error("the backup has ended with status %s, and starts again in %g s", process.returncode, RESTART_S)
+            ending.set()
+            await running
+        log.error("the backup has ended with status %s, and starts again in %g s", running.result(), RESTART_S)
         await asyncio.sleep(RESTART_S)
 
 
-async def _log_output(process: asyncio.subprocess.Process) -> None:
-    """Copy the output of a process to the member's log, until the process has ended."""
+async def _run(
+    command: Sequence[str], environment: dict[str, str], ending: asyncio.Event, tell: Callable[[str], None]
+) -> int | None:
+    """Run one process, stop it when `ending` is set, and return its exit status."""
+    pipe = asyncio.subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(
+        *command, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.STDOUT, env=environment
+    )
+    assert process.stdin is not None
+    reading, asked = asyncio.create_task(_read_output(process, tell)), asyncio.create_task(ending.wait())
+    await asyncio.wait([reading, asked], return_when=asyncio.FIRST_COMPLETED)
+    asked.cancel()
+    process.stdin.close()
+    try:
+        await asyncio.wait_for(reading, BACKUP_END_S)
+    except TimeoutError:
+        with suppress(ProcessLookupError):
+            process.kill()
+        problem = f"the last writes might be missing, because the backup has not ended within {BACKUP_END_S:g} s"
+        log.error("%s", problem)
+        tell(problem)
+    return process.returncode
+
+
+async def _read_output(process: asyncio.subprocess.Process, tell: Callable[[str], None]) -> None:
+    """Copy the output of a process to the member's log, and pass on its problems, until the process has ended."""
     assert process.stdout is not None
+    problems: dict[str | None, str] = {}  # By task, the latest one last. An error that ends the process has no task.
     async for line in process.stdout:
         text = line.decode(errors="replace").rstrip()
         log.log(logging.INFO if " INFO " in text else logging.WARNING, "backup: %s", text)
-    await process.wait()
+        if found := _ERROR.fullmatch(text) or _RECOVERY.fullmatch(text):
+            problems.pop(found[1], None)
+            if found.re is _ERROR:
+                problems[found[1]] = found[2][:PROBLEM_CHARACTERS_MAX]
+            tell(next(reversed(problems.values()), ""))
+    if await process.wait() and None not in problems:
+        tell(f"its process has ended with status {process.returncode}; see member.log")
 
 
 def _stop_at_end_of_input() -> None:
     os.read(0, 1)
-    signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+    signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
 
 if __name__ == "__main__":
+    # A service manager sends SIGTERM to all processes at once, but the workers still write then, so it stays blocked.
+    # The command unblocks SIGINT as soon as it can end in order.
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGINT})
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # An ignored signal might not stay pending.
+
     from raftkv.cli import main
 
     threading.Thread(target=_stop_at_end_of_input, daemon=True).start()

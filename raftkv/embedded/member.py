@@ -90,7 +90,7 @@ def member(
         flags: additional flags of `raftkv serve`, such as those for TLS between the members, as a list or as text that
             is split as in a shell.
         backup: a directory or "s3://BUCKET/NAME" to which every write is copied while the member runs; or a list of
-            such an archive and flags of `raftkv backup run`.
+            such an archive and flags of `raftkv backup run`. Its problems are warnings of the logger `raftkv.member`.
         timeout: default timeout of requests, in seconds, which includes a possible restart of the member.
         user: name of the user, if authentication is enabled.
         password: password of the user.

@@ -194,15 +194,22 @@ class _Member:
             others = [
                 group.create_task(one)
                 for one in (
-                    self._announce(server.node),
+                    self._announce_and_back_up(server.node),
                     *([self._publish_address(server.node)] if self._others else []),
                     self._lead_for_workers(server.node),
-                    *([keep_backup(self._home, self._settings.backup)] if self._settings.backup else []),
                 )
             ]
             await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)
+            if self._settings.backup and not self._attendance.replacing.is_set():
+                # A new worker must wait for the next member, because this backup would miss its writes.
+                self._attendance.tell("starting", text="its previous process stores the last writes in the backup")
             for task in (*endings, *others):
                 task.cancel()
+
+    async def _announce_and_back_up(self, node: Node) -> None:
+        await self._announce(node)
+        if self._settings.backup:
+            await keep_backup(self._home, self._settings.backup, self._attendance.tell_backup)
 
     async def _announce(self, node: Node) -> None:
         """Tell the workers that the node is ready. The node is ready when a majority of the members answers and, with

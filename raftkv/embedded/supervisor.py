@@ -33,7 +33,7 @@ from raftkv.client.limits import DEFAULT_TIMEOUT_S
 from raftkv.client.synchronous import Client
 from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.login import Login
-from raftkv.embedded.directory import BACKUP_VARIABLE_PREFIX, Home, Settings
+from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home, Settings
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
 from raftkv.errors import MemberStartError, PermissionDenied, RequestError
 from raftkv.lab.cluster.logs import tail
@@ -59,6 +59,8 @@ This lets the new version start first.
 """
 END_S: Final = 15.0
 """Maximum wait for the end of a member. A node needs up to ten seconds if its disk hangs."""
+BACKUP_START_S: Final = 5.0
+"""Maximum wait for the backup's first attempt, so that even a short program is warned of a backup that fails."""
 LOG_LINES_SHOWN: Final = 12
 KILLED_STARTS_MAX: Final = 3
 """A member that is killed during its start is started again this many times. A lack of memory would kill each one."""
@@ -83,6 +85,9 @@ class Supervisor:
         self._log_offset = 0
         self._told: dict[str, Any] = {}
         """The last message that the member has sent; `workers.py` describes all messages."""
+        self._unfinished = b""
+        """The beginning of the next message."""
+        self._backup_problem = ""
         self._differences: list[str] = []
         """The differences from the running member's settings that this worker last warned about."""
         self._may_be_old = True
@@ -112,10 +117,17 @@ class Supervisor:
         """
         with self._opening:
             try:
+                end = time.monotonic() + within_s
                 self._connection = self._attach(within_s)
+                self._wait_for_backup(self._connection, min(end, time.monotonic() + BACKUP_START_S))
             except _Closed:
                 raise MemberStartError(f"{self._home.directory}: closed before the member was ready") from None
             self._thread.start()
+
+    def _wait_for_backup(self, connection: socket.socket, end: float) -> None:
+        while self._told.get("backup", "") is None and self._wait(end - time.monotonic(), connection):
+            if not self._receive(connection, math.inf):
+                return
 
     def close(self) -> None:
         """Disconnect, and wait for the member's end if this was its last worker. Can be called several times."""
@@ -133,10 +145,10 @@ class Supervisor:
             return
         with connection, suppress(OSError):
             member = _process_of(connection, self._told.get("pid", 0))
-            connection.settimeout(END_S)
+            connection.settimeout(END_S + (BACKUP_END_S if "backup" in self._told else 0))
             connection.shutdown(socket.SHUT_WR)
-            while line := connection.recv(4096):
-                if b'"stays"' in line:
+            while news := connection.recv(4096):
+                if "stays" in self._take_in(news):
                     return
             _wait_for_end(member)
 
@@ -204,8 +216,8 @@ class Supervisor:
                         # If the process forks during `_replace_older`, `_may_be_old` stays True in the child process.
                         # The child process therefore checks the member's version again.
                         self._may_be_old = False
-                    while news := self._receive(self._connection, math.inf):
-                        self._told = json.loads(news.splitlines()[-1])
+                    while self._receive(self._connection, math.inf):
+                        pass
                     self._connection.close()
                     self._connection = None
                     log.warning("the member in %s has ended; another one will be started", self._home.directory)
@@ -228,6 +240,8 @@ class Supervisor:
 
     def _replace_older(self, connection: socket.socket) -> None:
         """Replace the member if it runs an older raftkv than this worker. Waits until the cluster can spare it."""
+        if self._told["state"] != "ready":  # The member is ending.
+            return
         version, name = self._told["version"], self._told["name"]
         if not is_newer(__version__, version):
             return
@@ -244,8 +258,9 @@ class Supervisor:
                     return
                 except RequestError as error:
                     log.debug("%s cannot be replaced yet: %s", name, error)
-                if self._wait(REPLACE_AGAIN_S, connection):  # The member has ended, or another worker has replaced it.
-                    return
+                has_news = self._wait(REPLACE_AGAIN_S, connection)
+                if has_news and not (self._receive(connection, math.inf) and self._told["state"] == "ready"):
+                    return  # The member has ended, or another worker has replaced it.
             log.info("%s runs raftkv %s, and is replaced by %s", name, version, __version__)
             self._spawn()
             while self._receive(connection, math.inf):
@@ -315,18 +330,29 @@ class Supervisor:
 
     def _becomes_ready(self, connection: socket.socket, end: float) -> bool:
         """Wait until the member is ready; False if it ends before."""
-        received = b""
-        while news := self._receive(connection, end):
-            received += news
-            *lines, received = received.split(b"\n")
-            for line in lines:
-                self._told = json.loads(line)
-                self._compare_settings()
-                if self._told["state"] == "ready":
-                    return True
-                if self._told["state"] == "failed":
-                    raise MemberStartError(f"the member in {self._home.directory} did not start: {self._told['text']}")
+        self._unfinished = b""
+        while self._receive(connection, end):
+            if self._unfinished:
+                continue
+            if self._told["state"] == "ready":
+                return True
+            if self._told["state"] == "failed":
+                raise MemberStartError(f"the member in {self._home.directory} did not start: {self._told['text']}")
         return False
+
+    def _take_in(self, news: bytes) -> list[str]:
+        """Handle the messages that these bytes complete, and return their states."""
+        *lines, self._unfinished = (self._unfinished + news).split(b"\n")
+        states = []
+        for line in lines:
+            self._told = json.loads(line)
+            states.append(self._told["state"])
+            self._compare_settings()
+            problem = self._told.get("backup") or ""
+            if problem and problem != self._backup_problem:
+                settings_log.warning("the backup of the member in %s has a problem: %s", self._home.directory, problem)
+            self._backup_problem = problem
+        return states
 
     def _compare_settings(self) -> None:
         """Warn if the member was started with other settings. This is no error, because the old and the new workers of
@@ -344,14 +370,16 @@ class Supervisor:
             )
         self._differences = differences
 
-    def _receive(self, connection: socket.socket, end: float) -> bytes:
-        """Return the next bytes from the member; empty if the member has closed the connection."""
+    def _receive(self, connection: socket.socket, end: float) -> bool:
+        """Receive and handle the next bytes from the member; False if the member has closed the connection."""
         if not self._wait(end - time.monotonic(), connection):
             raise self._late()
         try:
-            return connection.recv(4096)
+            news = connection.recv(4096)
         except OSError:
-            return b""
+            return False
+        self._take_in(news)
+        return bool(news)
 
     def _late(self) -> MemberStartError:
         text = self._told.get("text") or "its process has not answered yet"

@@ -10,7 +10,8 @@ worker was killed. The member sends lines of JSON:
     {"state": "stays"}       to a worker that leaves: the member runs on
 
 The lines "starting" and "ready" also have the field "settings", with the settings that the member was started with,
-and "pid", with its process ID.
+and "pid", with its process ID. With a backup, the last line is sent again whenever its field "backup" changes. This is
+null until the backup has tried its archive, and then the backup's latest problem, or empty.
 """
 
 from __future__ import annotations
@@ -41,7 +42,11 @@ class Attendance:
         self._settings = settings
         self._linger_s = settings.linger_s
         self._line = b""
+        self._state: dict[str, object] = {}
+        self._backup: dict[str, str | None] = {"backup": None} if settings.backup else {}
         self._workers: set[_Worker] = set()
+        self.leaving: set[_Worker] = set()
+        """Workers that have left, and wait for the member's end."""
         self._changed = asyncio.Event()
         self.replacing = asyncio.Event()
         """Set when a worker with a newer version of raftkv wants to replace this member."""
@@ -68,10 +73,19 @@ class Attendance:
     def tell(self, state: str, **details: str) -> None:
         """Send the member's state to all workers, and to each worker that connects later."""
         own = {"settings": self._settings.as_json(), "pid": os.getpid()} if state in ("starting", "ready") else {}
-        line = json.dumps({"state": state, **details, **own}).encode() + b"\n"
+        self._state = {"state": state, **details, **own}
+        self._send()
+
+    def tell_backup(self, problem: str) -> None:
+        """Add the problem of the backup to the member's state; empty if the backup works."""
+        self._backup = {"backup": problem}
+        self._send()
+
+    def _send(self) -> None:
+        line = json.dumps(self._state | self._backup).encode() + b"\n"
         if line != self._line:
             self._line = line
-            for worker in self._workers:
+            for worker in self._workers | self.leaving:
                 worker.transport.write(line)
 
     async def somebody(self) -> None:
@@ -137,9 +151,12 @@ class _Worker(asyncio.Protocol):
         for the member's end.
         """
         self._attendance.left(self)
-        if not self._attendance.ends_now:
+        if self._attendance.ends_now:
+            self._attendance.leaving.add(self)
+        else:
             self.transport.write(b'{"state": "stays"}\n')
         return self._attendance.ends_now
 
     def connection_lost(self, _error: Exception | None) -> None:
+        self._attendance.leaving.discard(self)
         self._attendance.left(self)

@@ -20,6 +20,8 @@ def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(source, "TIMEOUT_MIN_S", WAIT_S)
     monkeypatch.setattr(source, "TIMEOUT_MAX_S", WAIT_S)
     monkeypatch.setattr(restoring, "OLD_CLUSTER_S", WAIT_S)
+    monkeypatch.setattr(process, "REPORT_TIMEOUT_S", WAIT_S)
+    monkeypatch.setattr(process, "END_S", PROGRAM_S)
     monkeypatch.setattr(process, "STOP_S", PROGRAM_S)
 
 

@@ -11,7 +11,6 @@ from types import SimpleNamespace
 
 import pytest
 
-import raftkv as library
 from raftkv.backup.archive import Archive
 from raftkv.cli.backup import reverting
 from raftkv.lab.cluster import LocalCluster
@@ -45,6 +44,13 @@ def test_revert_shows_its_plan_and_puts_back_only_the_missing_keys(caller: Calle
     assert values(caller, b"a/") == {b"a/changed": b"new", b"a/gone": b"v"}
     assert at(caller, "revert", "--prefix", "a/", revision, "--yes", "--overwrite").code == 0
     assert values(caller, b"a/") == {b"a/changed": b"v", b"a/gone": b"v"}
+
+
+def test_revert_to_the_revision_of_a_deletion_names_the_one_before(caller: Caller) -> None:
+    put(caller, "e/gone")
+    deleted = caller.call(paths.DELETE_RANGE, key=b"e/gone").header.revision
+
+    assert f"the state before it is revision {deleted - 1}" in at(caller, "revert", "--prefix", "e/", deleted).out
 
 
 def test_revert_revives_a_released_lock_only_on_request(caller: Caller) -> None:
@@ -173,18 +179,3 @@ def test_lost_counts_only_the_disks_of_voters_as_a_majority(archive: Archive, tm
 
     assert ('put "lost" "v"' in of_voter.out, "warning" in of_voter.err) == (True, False), of_voter
     assert "complete only with the disks of most of the 1 voters" in of_learner.err
-
-
-@pytest.mark.long
-def test_an_embedded_member_is_backed_up_until_it_stops(archive: Archive, tmp_path: Path) -> None:
-    with library.member(tmp_path / "member", backup=tmp_path / "archive", linger=0) as kv:
-        wait_for(lambda: raftkv("backup", "status", archive).code == 0)
-        kv.put("last", "write")
-
-    (tmp_path / "restored").mkdir(mode=0o700)
-    assert (
-        raftkv("backup", "restore", archive, "--data-dir", tmp_path / "restored/node", "--name", "raftkv@local").code
-        == 0
-    )
-    with library.member(tmp_path / "restored", linger=0) as kv:
-        assert [item.key for item in kv.range(prefix="last")] == [b"last"]

@@ -7,7 +7,7 @@ import logging
 import signal
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -28,6 +28,7 @@ INTERVAL_MIN_S = 0.05
 INTERVAL_MAX_S = 3600.0
 SWITCH_INTERVAL_S = 0.001
 """Python's default of 5 ms would let the replay delay each of the many system calls of an upload by that time."""
+IDLE_HINT_S = 3.0
 STALE_S = 180.0
 """`raftkv backup status` fails if the archive is older. An idle cluster writes to it once a minute."""
 
@@ -102,11 +103,18 @@ def run(
     archive = Archive.at(arguments[0], key_file)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        process.run(archive, partial(caller_of, settings), Path(work_dir), options, Board())
-    except KeyboardInterrupt:
-        logging.getLogger("raftkv.backup").info("stopped")
+    board = Board()
+
+    def end(*_signal: object) -> None:
+        board.is_ending = True
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # Another Ctrl-C does not wait for the last writes.
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, end)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})  # `raftkv.embedded.backup` holds it back until now.
+    with suppress(KeyboardInterrupt):
+        process.run(archive, partial(caller_of, settings), Path(work_dir), options, board)
+    logging.getLogger("raftkv.backup").info("stopped")
 
 
 @backup.subcommand("status", "Show what an archive can restore.", examples=STATUS_EXAMPLES, extra="server")
@@ -144,6 +152,8 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
             return f"{shown(moment)} ({age_in_words(now - moment)} ago)" if moment else "never"
 
         click.echo(f"stored     every write from before {when(last.stamp.begin)}, revision {last.stamp.revision}")
+        if IDLE_HINT_S < now - last.stamp.begin <= STALE_S:
+            click.echo("           while nothing is written, this time advances only once a minute")
         click.echo(f"restored   up to {when(last.status.restored_at)}, revision {last.status.restored_revision}")
         click.echo(f"verified   {when(last.status.verified_at)}")
         for span in restorable:

@@ -243,7 +243,11 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
         f"restored revision {reached.revision} to {config.data_dir}, with every write from before {shown(reached.begin)}"
     )
     click.echo(f"the new cluster {result.cluster_id:x} begins at revision {result.revision}")
-    click.echo(f"to run it: raftkv {shlex.join([*_serve(config), *serve_flags])}")
+    if config.data_dir.name == "node" and config.name.endswith("@local"):
+        home = config.data_dir.absolute().parent
+        click.echo(f"to run it: raftkv.member({str(home)!r}), whose endpoint is unix://{home / 'kv.sock'}")
+    else:
+        click.echo(f"to run it: raftkv {shlex.join([*_serve(config), *serve_flags])}")
     for note in result.notes:
         click.echo(note)
 

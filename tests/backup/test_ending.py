@@ -1,0 +1,111 @@
+"""The orderly end of a backup, and what its process tells a person or an application."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import raftkv as library
+from raftkv.backup import process, source
+from raftkv.backup.archive import Archive
+from raftkv.backup.board import Board
+from raftkv.backup.errors import BackupError
+from raftkv.backup.standby import StandbyKeeper
+from raftkv.backup.work_directory import WorkDirectory
+from raftkv.errors import DataDirError, PermissionDenied
+from raftkv.net.caller import Caller
+from raftkv.pb import paths
+from raftkv.pb.backup_pb2 import Position, Timeline
+from raftkv.storage import DataDir
+from tests.backup.world import backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
+from tests.support import WAIT_S
+
+
+def test_an_orderly_end_stores_a_first_base_and_the_last_write(
+    caller: Caller, archive: Archive, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work", interval_s=3600) as board:
+        revision = put(caller, "last")
+        board.is_ending = True
+        assert board.stopping.wait(WAIT_S)
+
+    assert keys_at(archive, tmp_path / "state").header.revision == revision
+    assert "might be missing" not in caplog.text
+
+
+def test_a_failing_backup_says_so_at_its_end_and_withdraws_its_problems(
+    caller: Caller, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(process, "END_FAILING_S", 0.0)
+    archive = Archive.at(str(tmp_path / "no/such"))
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_problem(board, "No such file")
+        board.is_ending = True
+        assert board.stopping.wait(WAIT_S)
+
+    assert f"the last writes might be missing from {archive}: {archive}: No such file" in caplog.text
+    assert [list(one.problems) for one in caller.call(paths.NODE_REPORT).backups if one.archive == str(archive)] == [[]]
+
+
+def test_a_standby_that_was_taken_over_does_not_work_again_with_the_old_cluster(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+    board = Board(span=archive.span(1))
+    keeper = StandbyKeeper(archive, work := WorkDirectory(tmp_path / "work"), board)
+    keeper.step()
+    with work.locked("take-over"):
+        keeper.step()
+    flags = ("--work-dir", work.path, "--data-dir", tmp_path / "new", "--force", "--yes", "--prepare-only")
+
+    result = raftkv("backup", "take-over", archive, *flags)
+    board.span = archive.span(2)
+
+    assert "raftkv backup run again, with its endpoints" in result.out
+    with pytest.raises(BackupError, match="the standby was taken over"):
+        keeper.step()
+    keeper.close()
+
+
+def test_a_refused_read_names_the_role(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_request: object) -> None:
+        raise PermissionDenied("etcdserver: permission denied")
+
+    monkeypatch.setattr(Caller, "call_at", refuse)
+    with caller_at([f"unix://{tmp_path}/none"]) as caller:
+        members = source.Source(caller)
+        for read in (members.present, lambda: members.read(Timeline(), Position(), 0)):
+            with pytest.raises(BackupError, match="the role raftkv-backup"):
+                read()
+
+
+@pytest.mark.long
+def test_a_short_program_is_backed_up_and_is_warned_after_a_restore(
+    archive: Archive, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with library.member(tmp_path / "member", backup=str(archive), linger=0) as kv:
+        kv.put("last", "write")
+        with pytest.raises(DataDirError, match="stop the member first"), DataDir.held(tmp_path / "member/node"):
+            pass
+
+    (tmp_path / "restored").mkdir(mode=0o700)
+    result = raftkv("backup", "restore", archive, "--data-dir", tmp_path / "restored/node", "--name", "raftkv@local")
+    with library.member(tmp_path / "restored", backup=str(archive), linger=0) as kv:
+        assert [item.key for item in kv.range(prefix="last")] == [b"last"]
+
+    assert ("raftkv.member(" in result.out, "backup new-timeline" in result.out) == (True, True), result
+    assert "make this cluster the latest backup with raftkv backup new-timeline" in caplog.text
+
+
+@pytest.mark.long
+def test_an_application_is_warned_of_a_backup_that_cannot_start(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    backup = [str(tmp_path / "archive"), "--key-file", str(tmp_path / "missing")]
+
+    with library.member(tmp_path / "member", backup=backup, linger=0) as kv:
+        kv.put("still", "works")
+
+    assert "has a problem: cannot read the key file" in caplog.text
