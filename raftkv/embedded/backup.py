@@ -33,11 +33,11 @@ async def keep_backup(home: Home, arguments: Sequence[str], tell: Callable[[str]
     the last writes. `tell` gets its latest problem, which is empty if there is none.
     """
     own = ("--endpoints", f"unix://{home.socket('kv')}", "--work-dir", str(home.directory / "member.standby"))
-    login = {name[1:]: value for name, value in os.environ.items() if name.startswith(BACKUP_VARIABLE_PREFIX)}
+    passed = {name[1:]: value for name, value in os.environ.items() if name.startswith(BACKUP_VARIABLE_PREFIX)}
     command = (sys.executable, "-P", "-m", "raftkv.embedded.backup", *own, *arguments)
     while True:
         ending = asyncio.Event()
-        running = asyncio.create_task(_run(command, os.environ | login, ending, tell))
+        running = asyncio.create_task(_run(command, os.environ | passed, ending, tell))
         try:
             await asyncio.shield(running)  # Even a process that is still starting must store the last writes.
         finally:

@@ -420,9 +420,11 @@ class Supervisor:
         given = {"directory": str(self._home.directory), "settings": self._settings.as_json(), "has_lock": bool(lock)}
         command = [sys.executable, "-P", "-m", "raftkv.embedded.process", json.dumps(given)]
         environment = _environment()
-        if self._settings.backup and self._login is not None:
-            login = {"USER": self._login.user, "PASSWORD": self._login.password}
-            environment |= {BACKUP_VARIABLE_PREFIX + name: value for name, value in login.items()}
+        if self._settings.backup:
+            passed = {"BACKUP_KEY_FILE": os.environ.get("RAFTKV_BACKUP_KEY_FILE", "")}
+            if self._login is not None:
+                passed |= {"USER": self._login.user, "PASSWORD": self._login.password}
+            environment |= {BACKUP_VARIABLE_PREFIX + name: value for name, value in passed.items() if value}
         _children.append(spawn(command, log=path, environment=environment, inherit=lock))
         return _children[-1]
 

@@ -100,6 +100,19 @@ def test_a_short_program_is_backed_up_and_is_warned_after_a_restore(
 
 
 @pytest.mark.long
+def test_the_variable_for_the_key_file_encrypts_the_backup_of_an_application(
+    archive: Archive, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "key").write_text("ab" * 32)
+    with monkeypatch.context() as patch:
+        patch.setenv("RAFTKV_BACKUP_KEY_FILE", str(tmp_path / "key"))
+        with library.member(tmp_path / "member", backup=str(archive), linger=0) as kv:
+            kv.put("secret", "value")
+
+    assert "is encrypted" in str(raftkv("backup", "status", archive))
+
+
+@pytest.mark.long
 def test_an_application_is_warned_of_a_backup_that_cannot_start(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
