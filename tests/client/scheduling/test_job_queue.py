@@ -316,14 +316,14 @@ def error_of(job: raftkv.Job) -> str:
 def test_a_thread_loses_its_job_at_the_time_limit(
     kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    queue = kv.queue(name, time_limit=0.05, pauses=0)
+    queue = kv.queue(name, time_limit=2, pauses=0)  # The thread must have received the job by then.
     job_id = queue.put("hang")
     job = queue.get(timeout=WAIT_S)
 
     assert kv.queue(name).get(timeout=WAIT_S).attempt == 2
 
     assert job.lost.is_set()
-    assert found(queue, job_id).error == "the time limit of 0.05 s has passed"
+    assert found(queue, job_id).error == "the time limit of 2 s has passed"
     assert "its thread cannot be interrupted" in caplog.text
     with pytest.raises(raftkv.LeaseLost, match="time limit"):
         job.done()
