@@ -99,6 +99,11 @@ class Span:
     def number(self) -> int:
         return self.timeline.number
 
+    @property
+    def last_revision(self) -> int:
+        """The highest revision that can be restored. After a gap, a base can be beyond the log."""
+        return max([self.stamp.revision, *(base.stamp.revision for base in self.bases[-1:])])
+
     def after(self, segment: Segment, number: int) -> Span:
         """Return the span that ends with this segment."""
         # Copy the fields, because a part of a message keeps the whole message in memory.

@@ -105,15 +105,13 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
 
 
 def _wait_for_end(board: Board) -> None:
-    """Wait until the process is asked to end, and then until the last writes are stored, or cannot be read."""
+    """Wait until the process is asked to end, and then until the last writes are stored, or the time is up."""
     while not board.is_ending:
         if board.stopping.wait(PAUSE_S):
             return
     began = time.monotonic()
     while not board.has_last_writes:
         is_failing = board.problems.get("receiving" if board.contact else shipping.TASK)
-        if is_failing and board.contact and board.base:
-            return  # The cluster is probably gone, and the receiver tries again when it stops.
         if time.monotonic() - began > (END_FAILING_S if is_failing else END_S) or board.stopping.wait(PAUSE_S):
             return
 

@@ -40,7 +40,7 @@ class Fencing:
         starts = [timeline.stamp, *(span.timeline.stamp for span in readable)]
         lead = max(0, *(start.revision - _revision_by_clock(start.end) for start in starts))
         jumped = REVISION_MARGIN + max(
-            _revision_by_clock(now) + lead, revision, *(one.stamp.revision for one in readable)
+            _revision_by_clock(now) + lead, revision, *(one.last_revision for one in readable)
         )
         return 0 if self.keeps_revision else jumped - revision
 
@@ -111,7 +111,7 @@ def span_for(spans: Sequence[Span | Damage], target: Target, timeline: int = 0) 
         raise BackupError(f"there is no readable timeline {timeline}; allowed: {allowed}")
     found = [span for span in readable if span.bases and target.allows(span.bases[0].stamp)]
     if target.revision:  # The end of a damaged timeline is unknown.
-        found = [span for span in found if span.stamp.revision >= target.revision] or [
+        found = [span for span in found if span.last_revision >= target.revision] or [
             span for span in found if span.damage
         ]
     for later in spans[spans.index(found[-1]) + 1 :] if found else spans:
@@ -132,8 +132,8 @@ def described(span: Span) -> str:
     """Describe what can be restored from a timeline that has a base."""
     first, last = span.bases[0].stamp, span.stamp
     return (
-        f"timeline {span.number}, revisions {first.revision} to {last.revision}, from {shown(first.end + 0.001)} to "
-        f"{shown(max(first.end + 0.001, last.begin))}"
+        f"timeline {span.number}, revisions {first.revision} to {span.last_revision}, "
+        f"from {shown(first.end + 0.001)} to {shown(max(first.end + 0.001, last.begin))}"
     )
 
 

@@ -16,6 +16,7 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home
@@ -35,16 +36,19 @@ async def keep_backup(home: Home, arguments: Sequence[str], tell: Callable[[str]
     own = ("--endpoints", f"unix://{home.socket('kv')}", "--work-dir", str(home.directory / "member.standby"))
     passed = {name[1:]: value for name, value in os.environ.items() if name.startswith(BACKUP_VARIABLE_PREFIX)}
     command = (sys.executable, "-P", "-m", "raftkv.embedded.backup", *own, *arguments)
-    while True:
-        ending = asyncio.Event()
-        running = asyncio.create_task(_run(command, os.environ | passed, ending, tell))
-        try:
-            await asyncio.shield(running)  # Even a process that is still starting must store the last writes.
-        finally:
-            ending.set()
-            await running
-        log.error("the backup has ended with status %s, and starts again in %g s", running.result(), RESTART_S)
-        await asyncio.sleep(RESTART_S)
+    ending = asyncio.Event()
+    run = partial(_run, command, os.environ | passed, ending, tell)
+    try:
+        while True:
+            running = asyncio.create_task(run())
+            status = await asyncio.shield(running)  # Even a process that is still starting must store the last writes.
+            log.error("the backup has ended with status %s, and starts again in %g s", status, RESTART_S)
+            await asyncio.sleep(RESTART_S)
+    except asyncio.CancelledError:
+        ending.set()
+        if running.done() or await running:  # It has ended too early, or has failed.
+            await run()
+        raise
 
 
 async def _run(

@@ -19,7 +19,7 @@ from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, Timeline
 from raftkv.storage import DataDir
 from tests.backup.world import backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
-from tests.support import WAIT_S
+from tests.support import PROGRAM_S, wait_for
 
 
 def test_an_orderly_end_stores_a_first_base_and_the_last_write(
@@ -28,7 +28,7 @@ def test_an_orderly_end_stores_a_first_base_and_the_last_write(
     with backing_up(archive, caller.endpoints, tmp_path / "work", interval_s=3600) as board:
         revision = put(caller, "last")
         board.is_ending = True
-        assert board.stopping.wait(WAIT_S)
+        assert board.stopping.wait(PROGRAM_S)
 
     assert keys_at(archive, tmp_path / "state").header.revision == revision
     assert "might be missing" not in caplog.text
@@ -42,7 +42,7 @@ def test_a_failing_backup_says_so_at_its_end_and_withdraws_its_problems(
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_problem(board, "No such file")
         board.is_ending = True
-        assert board.stopping.wait(WAIT_S)
+        assert board.stopping.wait(PROGRAM_S)
 
     assert f"the last writes might be missing from {archive}: {archive}: No such file" in caplog.text
     assert [list(one.problems) for one in caller.call(paths.NODE_REPORT).backups if one.archive == str(archive)] == [[]]
@@ -122,3 +122,17 @@ def test_an_application_is_warned_of_a_backup_that_cannot_start(
         kv.put("still", "works")
 
     assert "has a problem: cannot read the key file" in caplog.text
+
+
+@pytest.mark.long
+def test_the_last_writes_are_stored_if_the_member_ends_before_the_backup_is_started_again(
+    archive: Archive, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    backup = [str(archive), "--key-file", str(tmp_path / "key")]
+
+    with library.member(tmp_path / "member", backup=backup, linger=0) as kv:
+        wait_for(lambda: "cannot read the key file" in caplog.text)
+        (tmp_path / "key").write_text("ab" * 32)
+        revision = kv.put("last", "write").revision
+
+    assert Archive.at(str(archive), key_file=str(tmp_path / "key")).span(1).last_revision == revision

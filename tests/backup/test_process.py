@@ -147,7 +147,9 @@ def test_a_gap_during_the_upload_of_the_first_base_does_not_discard_it(
     with backing_up(archive, caller.endpoints, tmp_path / "work"):
         wait_for(lambda: (tmp_path / "archive" / base_name(1, 1)).exists())
 
-    assert keys_at(archive, tmp_path / "state", timeline=1).kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    now = caller.call(paths.RANGE, EVERYTHING)
+    assert keys_at(archive, tmp_path / "state", timeline=1).kvs == now.kvs
+    assert archive.span(1).last_revision == now.header.revision
     assert faults_of(archive) == []
 
 

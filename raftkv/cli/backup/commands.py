@@ -180,7 +180,7 @@ def _as_json(spans: list[Span], problems: list[str]) -> dict[str, Any]:
                 "first_at": span.bases[0].stamp.end,
                 "first_revision": span.bases[0].stamp.revision,
                 "last_at": span.stamp.begin,
-                "last_revision": span.stamp.revision,
+                "last_revision": span.last_revision,
                 "bases": len(span.bases),
             }
             for span in spans
