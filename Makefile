@@ -73,14 +73,14 @@ differential: $(STAMP) ## Send the same random operations to etcd and to raftkv 
 kubernetes: $(STAMP) ## Run Kubernetes on raftkv and on etcd while nodes of the store are killed (needs micromamba)
 	@$(BIN)/python -m tests.kubernetes $(ARGS)
 
-disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=5000 MEGABYTES=1000 OUTAGE_S=600
-	@$(BIN)/python -m benchmarks.disaster fires --with-backup --seconds 1 --count $(or $(FIRES),100) --rate $(or $(RATE),5000)
+disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=7000 MEGABYTES=1000 OUTAGE_S=600
+	@$(BIN)/python -m benchmarks.disaster fires --with-backup --seconds 1 --count $(or $(FIRES),100) --rate $(or $(RATE),7000)
 	@$(BIN)/python -m benchmarks.disaster take-over --megabytes $(or $(MEGABYTES),1000) --value-bytes 1000
 	@mkdir -p .raftkv/earlier && git archive 0084042de66f raftkv | tar -x -C .raftkv/earlier
 	@$(BIN)/python -m benchmarks.disaster points --earlier "env PYTHONPATH=$(CURDIR)/.raftkv/earlier $(abspath $(BIN))/python -P -m raftkv serve"
 	@$(BIN)/python -m benchmarks.disaster kills --count 1000
-	@$(BIN)/python -m benchmarks.disaster outage --seconds $(or $(OUTAGE_S),600) --rate $(or $(RATE),5000)
-	@$(BIN)/python -m benchmarks.disaster cost --count 20 --rate $(or $(RATE),5000)
+	@$(BIN)/python -m benchmarks.disaster outage --seconds $(or $(OUTAGE_S),600) --rate $(or $(RATE),7000)
+	@$(BIN)/python -m benchmarks.disaster cost --count 20 --rate $(or $(RATE),7000)
 
 patroni: $(STAMP) ## Run PostgreSQL under Patroni on raftkv and on etcd while nodes of the store are killed (needs postgresql)
 	@$(BIN)/python -m tests.patroni $(ARGS)
