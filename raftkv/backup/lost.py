@@ -104,7 +104,7 @@ def find_loss(
     else:
         target, span = Target(), own[-1]
     # A take-over also uses the spool, so it can reach further than the archive.
-    is_beyond = target.index > span.end.index or target.revision > span.stamp.revision
+    is_beyond = target.index > span.end.index or target.revision > span.last_revision
     replay = opened.enter_context(restored(archive, span, Target() if is_beyond else target, scratch / "new", progress))
     after_revision = after_revision or replay.machine.revision
     warnings = [f"a take-over might be unknown, because {one}" for one in found if not isinstance(one, Span)]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backup.archive import Archive, segment_name
+from raftkv.backup.archive import Archive, base_name, copy_of, segment_name
 from raftkv.backup.errors import Mismatch
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
@@ -87,3 +87,17 @@ def test_a_replay_that_differs_from_the_clusters_stamp_is_refused(copy: Path, tm
 
     with pytest.raises(Mismatch, match="but the cluster had 26"):
         keys_at(archive, tmp_path / "state")
+
+
+def test_status_counts_a_base_beyond_the_log_as_stored(copy: Path) -> None:
+    archive = Archive(Directory(copy), [KEY])
+    archive.place.prepare()
+    span = archive.span(1)
+    base = copy_of(span.bases[-1])
+    base.number, base.stamp.index, base.stamp.revision = base.number + 1, span.end.index + 5, 30
+    archive.write(base_name(1, base.number), base)
+
+    lines, fields = backup("status", copy).out, json.loads(backup("status", copy, "-w", "json").out)
+
+    assert lines.splitlines()[0].endswith("revision 30")
+    assert fields["stored_revision"] == fields["timelines"][0]["last_revision"] == 30

@@ -151,7 +151,7 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
         def when(moment: float) -> str:
             return f"{shown(moment)} ({age_in_words(now - moment)} ago)" if moment else "never"
 
-        click.echo(f"stored     every write from before {when(last.stamp.begin)}, revision {last.stamp.revision}")
+        click.echo(f"stored     every write from before {when(last.stamp.begin)}, revision {last.last_revision}")
         if IDLE_HINT_S < now - last.stamp.begin <= STALE_S:
             click.echo("           while nothing is written, this time advances only once a minute")
         click.echo(f"restored   up to {when(last.status.restored_at)}, revision {last.status.restored_revision}")
@@ -168,7 +168,7 @@ def _as_json(spans: list[Span], problems: list[str]) -> dict[str, Any]:
     last = spans[-1]
     return {
         "stored_at": last.stamp.begin,
-        "stored_revision": last.stamp.revision,
+        "stored_revision": last.last_revision,
         "restored_at": last.status.restored_at or None,
         "restored_revision": last.status.restored_revision or None,
         "verified_at": last.status.verified_at or None,
