@@ -289,12 +289,12 @@ def settings_of(ctx: click.Context) -> Settings:
 
 
 def wants_json(settings: Settings) -> bool:
-    """Return whether the output format is JSON, for commands that have only that and `simple`.
+    """Return whether the output format is JSON, for commands that otherwise print the same for `simple` and `table`.
 
     Raises:
         Failure: it is another format.
     """
-    if settings.write_out not in ("simple", "json"):
+    if settings.write_out not in ("simple", "table", "json"):
         raise unsupported_format(settings.write_out)
     return settings.write_out == "json"
 

@@ -64,7 +64,7 @@ queue = LazyGroup(
 @takes("QUEUE", f"queue count takes the name of one queue; {HOW_TO_FIND}")
 def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay."""
-    is_json = _wants_json(settings)
+    is_json = wants_json(settings)
     with _opened(settings, arguments[0]) as jobs:
         counts = jobs.counts()
     click.echo(json.dumps(counts) if is_json else ", ".join(f"{count} {state}" for state, count in counts.items()))
@@ -82,7 +82,7 @@ def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState |
     TIME is when a delayed job is due, and otherwise when the job last failed. In JSON, a value that is not UTF-8 is in
     the field value_base64.
     """
-    is_json = _wants_json(settings)
+    is_json = wants_json(settings)
     with _opened(settings, arguments[0]) as jobs:
         found = jobs.jobs(state)
         shown = islice(found, limit or None)
@@ -102,7 +102,7 @@ def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState |
 @click.option("--state", type=STATE, help="Show the job only if it is waiting, running, delayed or failed.")
 def queue_show(settings: Settings, arguments: tuple[str, ...], state: JobState | None) -> None:
     """Show a job with its value, and the error, time, worker and traceback of its last failure."""
-    is_json = _wants_json(settings)
+    is_json = wants_json(settings)
     name, job_id = arguments
     with _opened(settings, name) as jobs:
         job = jobs.find(job_id, state=state)
@@ -156,7 +156,7 @@ def queue_schedules(settings: Settings) -> None:
     The next run is unknown for a schedule that only release 55c204a has run, and for a cron expression if the extra
     `cron` is not installed here.
     """
-    is_json = _wants_json(settings)
+    is_json = wants_json(settings)
 
     from raftkv.client.scheduling.registry import stored_schedules
     from raftkv.client.threads.forwarding import finished
@@ -175,11 +175,6 @@ def queue_schedules(settings: Settings) -> None:
 def _opened(settings: Settings, name: str) -> Iterator[JobQueue]:
     with client_of(settings) as kv:
         yield kv.queue(name)
-
-
-def _wants_json(settings: Settings) -> bool:
-    """The format `table` is the same as `simple`, which prints lists as tables."""
-    return settings.write_out != "table" and wants_json(settings)
 
 
 def _retry(jobs: JobQueue, job_id: str) -> str | None:
@@ -206,7 +201,7 @@ def _change(
     """Apply `change` to jobs, and print their number. It returns None, or the reason why it has left a job unchanged,
     which is an error if `is_strict`.
     """
-    is_json, changed = _wants_json(settings), 0
+    is_json, changed = wants_json(settings), 0
     with ThreadPoolExecutor(CONCURRENT_CHANGES) as threads:
         for first in range(0, len(ids), ROWS_AT_A_TIME):
             if first and sys.stderr.isatty():

@@ -101,3 +101,7 @@ def test_status_counts_a_base_beyond_the_log_as_stored(copy: Path) -> None:
 
     assert lines.splitlines()[0].endswith("revision 30")
     assert fields["stored_revision"] == fields["timelines"][0]["last_revision"] == 30
+
+
+def test_the_format_table_is_the_same_as_simple(copy: Path) -> None:
+    assert backup("verify", copy, "-w", "table")[:2] == (0, "every object is intact\n")

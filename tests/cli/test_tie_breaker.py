@@ -111,7 +111,7 @@ def test_doctor_and_show_say_why_the_flag_has_no_effect_until_the_record_can_be_
         (["set"], 128, b"Error: tie-breaker set needs one URL"),
         (["set", "ftp://x"], 2, b"Error: URL: 'ftp://x' is not the address of a tie-breaker record; allowed: http"),
         (["set", "file:///no/such"], 1, b"Error: raftkv: the tie-breaker record cannot be created: /no/such"),
-        (["show", "-w", "table"], 4, b"Error: table not supported as output format"),
+        (["show", "-w", "fields"], 4, b"Error: fields not supported as output format"),
     ],
     ids=["no address", "an unknown scheme", "no directory", "a format"],
 )
