@@ -71,6 +71,28 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
+@contextmanager
+def synced_draft(draft: Path, data: bytes, mode: int = 0o666) -> Iterator[Path]:
+    """Create and sync a temporary file. Its name is removed at the end of the context."""
+    try:
+        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        yield draft
+    finally:
+        draft.unlink(missing_ok=True)
+
+
+def link_draft(draft: Path, path: Path) -> bool:
+    """Give a draft its final name. Returns False if another file has it. This is atomic on NFS, too."""
+    try:
+        os.link(draft, path)
+    except FileExistsError:
+        return draft.stat().st_nlink == 2  # NFS repeats a successful request if its response was lost.
+    return True
+
+
 def claim(descriptor: int, path: Path) -> bool:
     """Lock a new temporary file until its descriptor is closed. Returns False if another process took the file for
     abandoned before it was locked. The caller must then create another file.

@@ -13,7 +13,7 @@ from queue import Empty, LifoQueue
 from typing import TYPE_CHECKING, Final, Protocol
 
 from raftkv.backup.errors import BackupError
-from raftkv.disk import sync_directory
+from raftkv.disk import link_draft, sync_directory, synced_draft
 from raftkv.errors import ConfigError, Unavailable
 
 if TYPE_CHECKING:
@@ -90,23 +90,14 @@ class Directory:
 
     def put(self, name: str, data: bytes, *, replaces: bool = False) -> bool:
         path, draft = self._root / name, self._root / DRAFTS / uuid.uuid4().hex
-        with self._errors():
-            try:
-                with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-                    file.write(data)
-                    file.flush()
-                    os.fsync(file.fileno())
-                for parent in reversed(Path(name).parents[:-1]):
-                    _make_directory(self._root / parent)
-                is_stored = True
-                try:
-                    (os.replace if replaces else os.link)(draft, path)
-                except FileExistsError:
-                    is_stored = draft.stat().st_nlink == 2  # NFS repeats a request whose response was lost.
-                sync_directory(path.parent)
-                return is_stored
-            finally:
-                draft.unlink(missing_ok=True)
+        with self._errors(), synced_draft(draft, data, 0o600):
+            for parent in reversed(Path(name).parents[:-1]):
+                _make_directory(self._root / parent)
+            if replaces:
+                draft.replace(path)
+            is_stored = replaces or link_draft(draft, path)
+            sync_directory(path.parent)
+            return is_stored
 
     def delete(self, name: str) -> None:
         with self._errors():

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk import sync_directory
+from raftkv.disk import link_draft, sync_directory, synced_draft
 from raftkv.errors import Outcome, Unavailable
 from raftkv.server.tie_breakers.record import Stored
 
@@ -55,8 +55,9 @@ class SharedDirectory:
                 self._require_parent()
                 self._directory.mkdir(exist_ok=True)
                 sync_directory(self._parent)
-            if not self._link(data, number):
-                return None
+            with synced_draft(self._draft(), data) as draft:
+                if not link_draft(draft, self._directory / str(number)):
+                    return None
             sync_directory(self._directory)
             # If this writer was suspended for a long time, other writers might already have created and removed a
             # version with the same number.
@@ -75,24 +76,6 @@ class SharedDirectory:
     def _require_parent(self) -> None:
         if not self._parent.is_dir():
             raise Unavailable(f"{self._parent}: No such file or directory", outcome=Outcome.NOT_APPLIED)
-
-    def _link(self, data: bytes, number: int) -> bool:
-        """Create the file for a new version of the record. Returns False if this version exists already."""
-        draft = self._draft()
-        try:
-            with draft.open("xb") as file:
-                file.write(data)
-                file.flush()
-                os.fsync(file.fileno())
-            try:
-                os.link(draft, self._directory / str(number))
-            except FileExistsError:
-                # An NFS client repeats a request if the server's response is lost. The repeated request fails, although
-                # the first request has created the hard link.
-                return draft.stat().st_nlink == 2
-            return True
-        finally:
-            draft.unlink(missing_ok=True)
 
     def _refresh(self) -> None:
         """Create and remove a file. This tests the permission to write, and makes an NFS client list the files anew."""
