@@ -13,6 +13,7 @@ from raftkv.backup.archive import Archive, base_name, copy_of, segment_name
 from raftkv.backup.errors import Mismatch
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
+from raftkv.embedded.directory import Home
 from raftkv.pb import rpc_pb2
 from raftkv.state.machine import StateMachine
 from tests.backup.make_archive import KEY
@@ -105,3 +106,12 @@ def test_status_counts_a_base_beyond_the_log_as_stored(copy: Path) -> None:
 
 def test_the_format_table_is_the_same_as_simple(copy: Path) -> None:
     assert backup("verify", copy, "-w", "table")[:2] == (0, "every object is intact\n")
+
+
+def test_a_restore_for_an_application_names_the_directory_and_socket_of_its_member(copy: Path, tmp_path: Path) -> None:
+    """The command repeats the names of `Home`, which is in a higher layer."""
+    home = Home.create(tmp_path / "member")
+
+    result = backup("restore", copy, "--data-dir", home.data, "--name", "raftkv@local")
+
+    assert f"raftkv.member({str(home.directory)!r}), whose endpoint is unix://{home.socket('kv')}\n" in result.out
