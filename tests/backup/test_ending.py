@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from raftkv.backup.board import Board
 from raftkv.backup.errors import BackupError
 from raftkv.backup.standby import StandbyKeeper
 from raftkv.backup.work_directory import WorkDirectory
+from raftkv.embedded.backup import keep_backup
+from raftkv.embedded.directory import Home
 from raftkv.errors import DataDirError, PermissionDenied
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
@@ -136,3 +139,26 @@ def test_the_last_writes_are_stored_if_the_member_ends_before_the_backup_is_star
         revision = kv.put("last", "write").revision
 
     assert Archive.at(str(archive), key_file=str(tmp_path / "key")).span(1).last_revision == revision
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_failing", [True, False], ids=["after a problem", "at the start"])
+async def test_a_member_reads_from_the_log_of_its_backup_that_it_works(
+    caller: Caller, tmp_path: Path, is_failing: bool
+) -> None:
+    """Ties the patterns in `raftkv.embedded.backup` to the lines that a real process logs."""
+    mount = tmp_path / "mount" if is_failing else tmp_path
+    arguments = [str(mount / "archive"), "--endpoints", caller.endpoints[0]]
+    problems: asyncio.Queue[str] = asyncio.Queue()
+
+    backup = asyncio.create_task(keep_backup(Home(tmp_path), arguments, problems.put_nowait))
+    try:
+        async with asyncio.timeout(PROGRAM_S):
+            while is_failing and "No such file" not in await problems.get():
+                pass
+            mount.mkdir(exist_ok=True)
+            while await problems.get():
+                pass
+    finally:
+        backup.cancel()
+        await asyncio.wait([backup])
