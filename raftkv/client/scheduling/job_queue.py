@@ -21,7 +21,7 @@ from raftkv.client.sending import SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.transaction import TxnOperation
-from raftkv.errors import ConfigError
+from raftkv.errors import REQUEST_TOO_LARGE, ConfigError, RequestError
 from raftkv.pb import rpc_pb2
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
@@ -118,10 +118,15 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """
         due_ns = _due_ns(delay, at)
         key = new_key(id, due_ns)
-        if id is None and not due_ns:
-            await self._client.sender.send(calls.put(self._store.jobs + key, value), timeout)
-        else:
-            await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
+        try:
+            if id is None and not due_ns:
+                await self._client.sender.send(calls.put(self._store.jobs + key, value), timeout)
+            else:
+                await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
+        except RequestError as error:
+            if error.message.startswith((REQUEST_TOO_LARGE, "grpc: received message larger than max")):
+                error.args = (f"{error.message}; allowed: a job below --max-request-bytes (default: 1.5 MiB)",)
+            raise
         return id_of(key).decode()
 
     async def get(self, *, timeout: float | None = None) -> AsyncJob:

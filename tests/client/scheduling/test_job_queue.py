@@ -503,6 +503,14 @@ def test_invalid_arguments_are_refused(queue_options: Any, put_options: Any, mes
         kv.queue("mails", **queue_options).adding("", **put_options)
 
 
+@pytest.mark.parametrize(("size", "job_id"), [(1_800_000, None), (1_800_000, "large"), (3_000_000, None)])
+def test_a_job_that_is_too_large_is_refused_with_the_limit(node: str, name: str, size: int, job_id: str | None) -> None:
+    with raftkv.connect(node) as kv, pytest.raises(raftkv.RequestError, match=r"allowed: .* 1\.5 MiB") as refused:
+        kv.queue(name).put(bytes(size), id=job_id, timeout=WAIT_S)
+
+    assert "allowed" not in refused.value.message
+
+
 def test_a_queue_cannot_be_pickled() -> None:
     with raftkv.connect() as kv, pytest.raises(TypeError, match="belongs to this process"):
         pickle.dumps(kv.queue("mails"))
