@@ -14,6 +14,8 @@ This module follows LMDB's rules:
   that only a damaged file is shorter than its header says. The unused part of the file takes no space on disk, because
   the file is sparse.
 - Every commit of the data file must be synced, so it never has the options `MDB_NOSYNC` and `MDB_WRITEMAP`.
+- Neighbouring pages of an old file are unrelated. Reading ahead at a page fault would therefore push useful pages out of
+  the kernel's cache, so it is turned off (`MDB_NORDAHEAD`).
 - While another process has the lock file open, LMDB takes the number of the last transaction from there, even if the
   data file was replaced (`mdb_txn_renew0` in mdb.c). Whenever an environment is opened, raftkv therefore compares the
   transaction numbers in the lock file and in the data file.
@@ -411,7 +413,7 @@ def _open(path: Path, map_bytes: int) -> lmdb.Environment:
             sync=True,
             metasync=True,
             writemap=False,
-            readahead=True,
+            readahead=False,
             **LMDB_09,
         )
         with env.begin() as txn:

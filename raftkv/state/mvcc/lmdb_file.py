@@ -1,4 +1,4 @@
-"""Reads an LMDB file without LMDB: reads all trees in key order, and checks each page.
+"""Reads an LMDB file without LMDB: reads all trees, and checks each page.
 
 LMDB maps its file into memory, and trusts the content. An LMDB file has no checksums, and a damaged page leads to wrong
 answers or a crash. This reader checks the following before LMDB may open the file:
@@ -14,6 +14,9 @@ answers or a crash. This reader checks the following before LMDB may open the fi
 Bytes that LMDB does not use are not checked, such as free pages and the gap in the middle of a page. This module does
 not check the content of the records, which is the task of the module `checking`.
 
+In an old file, neighbouring keys are on distant pages. The leaves of a tree are therefore read in the order of the file,
+and then its large values, while the kernel fetches the next ones from the disk.
+
 Source: LMDB 0.9, mdb.c: MDB_meta, MDB_db, MDB_page, MDB_node.
 """
 
@@ -21,9 +24,11 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import islice
+from operator import itemgetter
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from raftkv.errors import CorruptionError, StorageError
 
@@ -42,6 +47,11 @@ _MAGIC: Final = 0xBEEFC0DE
 _VERSION: Final = 1
 _META_PAGES: Final = 2
 _DEPTH_MAX: Final = 32
+_LARGE: Final = struct.Struct(">QI")  # a large value that remains to be read: its first page, and its size
+_LARGE_AT_A_TIME: Final = 16
+_BLOCK_BYTES: Final = 128 << 10
+"""Size of one request to read ahead. Linux shortens a request to the device's limit, which is this by default."""
+_AHEAD_BLOCKS: Final = 128
 
 _BRANCH, _LEAF, _OVERFLOW, _META_PAGE, _SUBPAGE = 0x01, 0x02, 0x04, 0x08, 0x52
 _BIG, _SUBTREE, _DUPLICATES = 0x01, 0x02, 0x04
@@ -51,6 +61,9 @@ INTEGER_KEYS: Final = 0x08
 DUPLICATES: Final = 0x04
 
 Pair = tuple[bytes, bytes]
+_Leaf = tuple[int, bytes | None, bytes | None]
+"""The number of a leaf page, and the limits of its keys."""
+_T = TypeVar("_T")
 
 
 class Tree(NamedTuple):
@@ -93,8 +106,6 @@ class PageFile:
             self.used_bytes = (self.meta.last_page + 1) * self._page_bytes
             if self.size < self.used_bytes:
                 raise self.damaged(f"it is truncated: {self.size} bytes, its header says {self.used_bytes}")
-            if hasattr(os, "posix_fadvise"):  # macOS lacks it.
-                os.posix_fadvise(self._descriptor, 0, self.used_bytes, os.POSIX_FADV_WILLNEED)
             self._met = bytearray(self.meta.last_page + 1)
             self._met[:_META_PAGES] = b"\1" * _META_PAGES
         except BaseException:
@@ -174,7 +185,7 @@ class PageFile:
                     self._meet(number, 1)
 
     def leaves(self, tree: Tree, flags: int = 0) -> Iterator[list[Pair]]:
-        """Yield all records of a tree as (key, data) in key order, in one or more lists for each page. For a key with
+        """Yield all records of a tree as (key, data), in short lists and in no particular order. For a key with
         several values, each value results in a pair of its own.
 
         `flags` are the LMDB flags that every record of the tree must have.
@@ -189,12 +200,31 @@ class PageFile:
         if not 0 < tree.depth <= _DEPTH_MAX:
             raise self.damaged(f"a tree is {tree.depth} deep")
         try:
-            yield from walk.descend(tree.root, tree.depth, None, None)
+            yield from walk.records()
         except struct.error as error:
             raise self.damaged(f"a node lies outside its page ({error})") from error
         walk.finish()
 
     # --- pages --------------------------------------------------------------------------------------------------------
+
+    def in_order(self, places: list[_T], page_of: Callable[[_T], int]) -> Iterator[_T]:
+        """Sort places by their pages and yield them, after asking the kernel to fetch these and the following ones."""
+        places.sort(key=page_of)
+        blocks = [page_of(place) * self._page_bytes // _BLOCK_BYTES for place in places]
+        ahead = iter(dict.fromkeys(blocks))
+        for block in islice(ahead, _AHEAD_BLOCKS):
+            self._fetch(block)
+        current = None
+        for place, block in zip(places, blocks, strict=True):
+            if block != current and (later := next(ahead, None)) is not None:
+                self._fetch(later)
+            current = block
+            yield place
+
+    def _fetch(self, block: int) -> None:
+        # A damaged page can name a block beyond the end. macOS lacks the call.
+        if block * _BLOCK_BYTES < self.used_bytes and hasattr(os, "posix_fadvise"):
+            os.posix_fadvise(self._descriptor, block * _BLOCK_BYTES, _BLOCK_BYTES, os.POSIX_FADV_WILLNEED)
 
     def page(self, number: int, kind: int) -> bytes:
         """Return a page of a tree. Raises CorruptionError unless it is of the expected `kind`, such as a leaf."""
@@ -238,6 +268,22 @@ class _Walk:
         self._tree = tree
         self._flags = flags
         self._branches = self._leaves = self._overflow = self._entries = 0
+        self._large: list[bytes] = []
+        """The large values that the leaves refer to, as `_LARGE` and the key."""
+
+    def records(self) -> Iterator[list[Pair]]:
+        file, tree = self._file, self._tree
+        for leaf in file.in_order(list(self._descend(tree.root, tree.depth, None, None)), itemgetter(0)):
+            yield from self._leaf(*leaf)
+        large = file.in_order(self._large, lambda place: _LARGE.unpack_from(place)[0])
+        while pairs := [self._large_value(place) for place in islice(large, _LARGE_AT_A_TIME)]:
+            yield pairs
+
+    def _large_value(self, place: bytes) -> Pair:
+        value, pages = self._file.overflow(*_LARGE.unpack_from(place))
+        self._overflow += pages
+        self._entries += 1
+        return place[_LARGE.size :], value
 
     def finish(self) -> None:
         tree = self._tree
@@ -250,10 +296,10 @@ class _Walk:
         if said != found and not tree.flags & DUPLICATES:
             raise self._file.damaged(f"a tree has {found} branches, leaves and overflow pages, not {said}")
 
-    def descend(self, number: int, depth: int, low: bytes | None, high: bytes | None) -> Iterator[list[Pair]]:
-        """Yield all records below this page. A key below `low`, or not below `high`, means that the file is damaged."""
+    def _descend(self, number: int, depth: int, low: bytes | None, high: bytes | None) -> Iterator[_Leaf]:
+        """Yield all leaves below this page. A key below `low`, or not below `high`, means that the file is damaged."""
         if depth == 1:
-            yield from self._leaf(number, low, high)
+            yield number, low, high
             return
         self._branches += 1
         data = self._file.page(number, _BRANCH)
@@ -268,7 +314,7 @@ class _Walk:
             raise self._file.damaged(f"the nodes of page {number} do not fill it")
         bounds = [low, *keys[1:], high]  # LMDB does not use the first key of a branch page.
         for index, child in enumerate(children):
-            yield from self.descend(child, depth - 1, bounds[index], bounds[index + 1])
+            yield from self._descend(child, depth - 1, bounds[index], bounds[index + 1])
 
     def _leaf(self, number: int, low: bytes | None, high: bytes | None) -> Iterator[list[Pair]]:
         self._leaves += 1
@@ -286,9 +332,7 @@ class _Walk:
             if flags == usual:
                 pairs.append((key, data[middle:end]))
             elif flags == _BIG:
-                value, pages = file.overflow(_NUMBER.unpack_from(data, middle)[0], end - middle)
-                pairs.append((key, value))
-                self._overflow += pages
+                self._large.append(_LARGE.pack(_NUMBER.unpack_from(data, middle)[0], end - middle) + key)
                 end = middle + _NUMBER.size
             else:
                 yield pairs

@@ -99,7 +99,7 @@ def test_the_check_visits_every_entry_of_every_tree(tmp_path: Path) -> None:
         for name, tree in file.subtrees().items():
             database = environment.open_db(name, create=False)
             with environment.begin() as txn, txn.cursor(database) as cursor:
-                assert [pair for leaf in file.leaves(tree) for pair in leaf] == list(cursor), name
+                assert sorted(pair for leaf in file.leaves(tree) for pair in leaf) == list(cursor), name
 
 
 def test_a_flipped_bit_in_a_database_page_is_detected_or_harmless(tmp_path: Path) -> None:
