@@ -50,7 +50,7 @@ class CompactionPace:
         """Add the removal work that is due for `records` new records."""
         self._owed += RECORDS_PER_RECORD * records
 
-    def looked_at(self, records: int) -> None:
+    def looked_at(self, records: float) -> None:
         """Count this number of compacted records as checked, so that they are no longer overdue."""
         self._owed = max(0.0, self._owed - records)
 

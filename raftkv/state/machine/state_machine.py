@@ -540,13 +540,14 @@ class StateMachine:
         if not self.compact_due():
             return False
         records = self._limits.compact_records
-        self._compaction_pace.looked_at(records)
         if self._is_move_due:
+            self._compaction_pace.looked_at(records)
             self._move_index(MOVE_FACTOR * records)
             return True
-        pages_before = self._store.pages_swept
+        pages_before, work_before = self._store.pages_swept, self._store.compaction_work
         has_more = self._retry_when_full("compact", lambda: compaction.compact_some(self._store, records=records))
         self._unflushed.note_change(pages=self._store.pages_swept - pages_before)
+        self._compaction_pace.looked_at(self._store.compaction_work - work_before)
         return has_more
 
     def _move_index(self, records: int) -> None:

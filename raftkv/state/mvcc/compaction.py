@@ -8,7 +8,8 @@ A round has three parts. The *walk* reads the records from where the last round 
 notes their keys. The *pruning* removes the older versions of these keys from the index, and their tombstones. The
 *sweep* deletes the values of these versions. Each part follows the order of its database, so that it visits a page
 once, and not once for each record on it. The duration depends on the number of writes since the previous compaction,
-not on the number of keys.
+not on the number of keys. If these writes are a large part of the store, one *scan* of the index replaces the walk and
+the pruning (`compaction_scan`).
 
 Changes at the compact revision itself stay until the next compaction, because a watch can still begin there.
 
@@ -27,19 +28,17 @@ from itertools import chain
 from typing import Final
 from zlib import crc32
 
-from raftkv.state.mvcc.compaction_round import OBSOLETE, Round
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, SUB_MAX, VERSION_COUNT, user_key_of
+from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round
+from raftkv.state.mvcc.compaction_scan import scan_from, scan_some
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, SUB_MAX, TOMBSTONE, VERSION_COUNT, user_key_of
 from raftkv.state.mvcc.store import Store
 
 SLICE_BYTES: Final = 1 << 20
 """A slice also ends when its values reach this size, because a single value can be as large as a request."""
-ROUND_RECORDS: Final = 500_000
-"""The walk ends after this many records, which limits the memory for a round to about 100 MB."""
 RECORD_BYTES: Final = 1024
 """Values of this total size count as another record, so that the space of large values is freed sooner."""
 PARTS: Final = 3
 
-_TOMBSTONE: Final = bytes(8)
 _pack_obsolete = OBSOLETE.pack
 
 
@@ -50,7 +49,7 @@ def is_due(store: Store) -> bool:
 
 def compact_some(store: Store, *, records: int) -> bool:
     """Do the work for about `records` records, which is one part of a round for three times as many. Returns False if
-    no work is left.
+    no work is left. Large values end a slice early, so `Store.compaction_work` counts what was done.
 
     Raises:
         lmdb.MapFullError
@@ -60,30 +59,54 @@ def compact_some(store: Store, *, records: int) -> bool:
     assert not store.is_moving_index, "the move of the index would miss the removals"
     store.begin()
     store.dirty = True
-    work = store.round = store.round or Round()
+    work = store.round = store.round or _new_round(store)
+    done: float = records
     if not store.has_memory_index:
-        _walk(store, work, records)
+        walked, is_last = _walk(store, work, records)
+        done = records if is_last else walked
         work.end_walk()
         _prune(store, work, sys.maxsize)
         _sweep(store, work, sys.maxsize)
+    elif work.scan is not None and work.weight < ROUND_RECORDS:
+        done = scan_some(store, work, records)
     elif work.keys is None:
-        if _walk(store, work, PARTS * records) or work.weight >= ROUND_RECORDS:
+        done, is_last = _walk(store, work, PARTS * records)
+        done = records if is_last else done / PARTS
+        if is_last or work.weight >= ROUND_RECORDS:
             work.end_walk()
     elif work.last_revisions:
         _prune(store, work, PARTS * records)
     else:
         _sweep(store, work, PARTS * records)
+    store.compaction_work += done
     return is_due(store)
 
 
-def _walk(store: Store, work: Round, records: int) -> bool:
-    """Note the keys of the next records. Returns whether these were the last ones."""
-    cursor = store.revisions_cursor
-    main, sub = store.walked_through
+def _new_round(store: Store) -> Round:
+    work = Round()
+    work.scan = scan_from(store, _start_of_walk(store)) if store.has_memory_index else None
+    if work.scan is not None:
+        _note_walked(store, work.scan.last_revision, SUB_MAX)
+        work.end_walk()
+    return work
+
+
+def _start_of_walk(store: Store) -> bytes:
     if 0 < store.kept_at < store.compact_revision:
-        start = REVISION.pack(store.kept_at, 0)
-    else:
-        start = REVISION.pack(main, sub + 1) if sub < SUB_MAX else REVISION.pack(main + 1, 0)
+        return REVISION.pack(store.kept_at, 0)
+    main, sub = store.walked_through
+    return REVISION.pack(main, sub + 1) if sub < SUB_MAX else REVISION.pack(main + 1, 0)
+
+
+def _note_walked(store: Store, main: int, sub: int) -> None:
+    store.walked_through = (main, sub)
+    store.removed_through = max(store.removed_through, (main, sub))
+    store.kept_at = main if main == store.compact_revision else 0
+
+
+def _walk(store: Store, work: Round, records: int) -> tuple[int, bool]:
+    """Note the keys of the next records. Returns their number, and whether these were the last ones."""
+    cursor, start = store.revisions_cursor, _start_of_walk(store)
     last = end = REVISION.pack(store.removable_revision, SUB_MAX)
     written: list[tuple[bytes, bytes]] = []
     size = 0
@@ -97,10 +120,8 @@ def _walk(store: Store, work: Round, records: int) -> bool:
             break
     work.add_keys(written)
     work.weight += len(written) + size // RECORD_BYTES
-    main, sub = store.walked_through = REVISION.unpack(last)
-    store.removed_through = max(store.removed_through, (main, sub))
-    store.kept_at = main if main == store.compact_revision else 0
-    return last == end
+    _note_walked(store, *REVISION.unpack(last))
+    return len(written), last == end
 
 
 def _prune(store: Store, work: Round, records: int) -> None:
@@ -125,7 +146,7 @@ def _prune(store: Store, work: Round, records: int) -> None:
             index.delete()  # This moves LMDB's cursor to the next version.
             packed = index.found_version()
         assert packed.startswith(last) or kept <= packed < last, f"{key!r}: {packed!r} stands where {last!r} should"
-        if packed[VERSION_COUNT] == _TOMBSTONE and packed < kept:
+        if packed[VERSION_COUNT] == TOMBSTONE and packed < kept:
             obsolete.append(_pack_obsolete(packed, crc32(place + packed, index.salt)))
             index.delete()
             if index is not short and not index.seek(place):
@@ -140,5 +161,8 @@ def _sweep(store: Store, work: Round, records: int) -> None:
     """Delete the next values from the data file, and end the round after the last one."""
     if values := work.take_values(records):
         store.delete_values(values)
-    if not work.has_values:
+    if work.has_values:
+        return
+    work.weight = 0
+    if work.scan is None:
         store.round, store.swept_through = None, store.walked_through

@@ -8,23 +8,36 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from heapq import heappop, heappush, merge
 from itertools import islice
 from typing import Final
 
 OBSOLETE: Final = struct.Struct(">16sI")
 """A value to delete: its key in the database `revisions`, and the hash of its former index entry."""
+ROUND_RECORDS: Final = 500_000
+"""A round collects at most about this many records, which limits its memory to about 100 MB."""
 RUN_KEYS: Final = 8192
 """Number of keys that are sorted at a time, which takes 3 ms."""
 _GROUP_BYTES: Final = 7
 """Values with the same first bytes, which are those of 256 revisions, are sorted together."""
 
 
+@dataclass(slots=True)
+class Scan:
+    """A scan of the index (`compaction_scan`) for the records up to `last_revision`."""
+
+    last_revision: int
+    entries_per_record: float
+    next_entry: tuple[bytes, bytes] | None = None
+
+
 class Round:
     """Keys are added until the walk ends, and then taken. Values are added until all keys are done, and then taken.
 
     Attributes:
-        weight: the work of the walk so far, in records.
+        weight: the work of the walk so far, or that of the scan since the last sweep, in records.
+        scan: replaces the walk and the pruning; None if there is none, or if it has ended.
         last_revisions: for each key that remains to be pruned, the last of its revisions that the walk has read.
         keys: the keys to prune; None during the walk.
         unfinished: a key that the last slice took from `keys`, but did not finish.
@@ -32,6 +45,7 @@ class Round:
 
     def __init__(self) -> None:
         self.weight = 0
+        self.scan: Scan | None = None
         self.last_revisions: dict[bytes, bytes] = {}
         self.keys: Iterator[bytes] | None = None
         self.unfinished: list[bytes] = []

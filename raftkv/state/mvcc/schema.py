@@ -34,6 +34,8 @@ the field `version` is 0, the entry is a tombstone, which means that the key was
 """
 VERSION_COUNT = slice(24, 32)
 """Position of the field `version` in a packed `VERSION`."""
+TOMBSTONE = bytes(8)
+"""The field `version` of a tombstone."""
 VERSION_LEASE = slice(32, 40)
 """Position of the lease's ID in a packed `VERSION`."""
 NO_LEASE = bytes(8)

@@ -133,6 +133,8 @@ class Store:
         """Number of records that were written since this node started, and estimated number of pages that compaction
         has changed in the data file.
         """
+        self.compaction_work = 0.0
+        """The work of compaction since this node started, in records."""
         self._changes = 0
         self._deferred = 0
         """Number of tombstones of the current write that are written later. `records_written` lacks them until then."""

@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.compaction_pace import OWED_SLICES_MAX
-from raftkv.state.mvcc import store
+from raftkv.state.mvcc import compaction, compaction_scan, store
 from tests.state.machine.support import apply, batch, compact, delete, open_machine, put
 
 SLICE = 20
@@ -53,6 +53,25 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
 
         written = machine.revision - compacted
         assert written <= history / 1.25 + slack
+    machine.close()
+
+
+@pytest.mark.parametrize("entries_per_record", [-1000, 1000], ids=["walk", "scan"])
+def test_compaction_keeps_up_with_large_values(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries_per_record: int
+) -> None:
+    monkeypatch.setattr(compaction, "SLICE_BYTES", 2_000)
+    monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", entries_per_record)
+    machine = open_machine(tmp_path, compact_records=SLICE, memory_index_from=1)
+    while machine.compact_some():
+        pass
+    apply(machine, *(put(b"k%d" % (number % KEYS), bytes(1_000)) for number in range(2_000)))
+    compact_now(machine)
+
+    while machine.removed_revision < machine.compact_revision:
+        write(machine, 10)
+
+    assert machine.revision - machine.compact_revision < 2_000
     machine.close()
 
 

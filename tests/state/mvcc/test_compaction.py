@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 
 import pytest
 
 from raftkv.errors import Compacted, FutureRevision
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.state.mvcc import commands, compaction, compaction_round
+from raftkv.state.mvcc import commands, compaction, compaction_round, compaction_scan
+from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.compaction import SLICE_BYTES, compact_some
+from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
@@ -191,13 +194,15 @@ def test_compaction_in_slices_of_any_size_has_the_same_result(tmp_path: Path) ->
     assert len(at_or_below) == len(set(at_or_below)) > 80
 
 
+@pytest.mark.parametrize("scans", [False, True], ids=["walk", "scan"])
 @pytest.mark.parametrize("round_records", [15, 10_000])
 def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, round_records: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, round_records: int, scans: bool
 ) -> None:
     """With the index in memory, a restart brings back the versions whose values the sweep had not reached."""
     monkeypatch.setattr(compaction, "ROUND_RECORDS", round_records)
     monkeypatch.setattr(compaction_round, "RUN_KEYS", 5)
+    monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", 1000 if scans else -1000)
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     live_through(store)
     store.commit()
@@ -219,6 +224,58 @@ def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
 
     assert restarts > 10
     assert stored(store) == remaining
+    store.close()
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_scan_beside_writes_and_compactions_leaves_the_same_records_as_a_walk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    monkeypatch.setattr(compaction, "ROUND_RECORDS", 10 + 20 * seed)
+    monkeypatch.setattr(compaction_scan, "ROUND_RECORDS", 100)
+    left = []
+    for entries_per_record in (-1000, 1000):
+        monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", entries_per_record)
+        rng, directory = random.Random(seed), tmp_path / f"{entries_per_record}"
+        directory.mkdir()
+        store = Store(directory, map_bytes=MAP_BYTES)
+        store.move_index(records=1)
+        hashes = []
+        for number in range(600):
+            rng.choice((put, put, delete))(store, b"k%d" % rng.randrange(25))
+            if rng.random() < 0.03:
+                delete(store, b"k1", b"k2")
+            if rng.random() < 0.05 and store.revision > max(1, store.compact_revision):
+                compact(store, rng.randint(max(1, store.compact_revision + 1), store.revision))
+            compact_some(store, records=rng.randint(1, 3))
+            hashes += [hash_now(store, 0)] if number % 10 == 0 else []
+        put(store, b"last")
+        compact(store, store.revision)
+        while compact_some(store, records=5):
+            pass
+        left.append((hashes, stored(store)))
+        store.commit()
+        store.close()
+        check_state(directory / DATA_FILE)
+
+    assert left[0] == left[1]
+
+
+@pytest.mark.parametrize(("writes", "slices_max"), [(10, 4), (5000, 150)])
+def test_the_work_of_a_compaction_depends_on_the_writes_since_the_last_one(
+    tmp_path: Path, writes: int, slices_max: int
+) -> None:
+    store = Store(tmp_path, map_bytes=MAP_BYTES)
+    store.move_index(records=1)
+    for count in (20_000, writes):
+        store.put_each([(b"k%d" % number, b"v", 0) for number in range(count)])
+        compact(store, store.revision)
+        slices = 1
+        while compact_some(store, records=100):
+            slices += 1
+
+    assert slices <= slices_max
+    assert records(store) == (20_000, 20_000)
     store.close()
 
 

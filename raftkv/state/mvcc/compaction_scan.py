@@ -1,0 +1,72 @@
+"""Finds and removes obsolete index entries by reading the whole index, for rounds of `compaction` with many records.
+
+Reading an entry in the order of the index costs an eighth of finding a key by its value. Above all, the scan reads no
+values, which might have to come from the disk.
+"""
+
+from __future__ import annotations
+
+from itertools import islice, pairwise, repeat
+from typing import Final
+from zlib import crc32
+
+from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round, Scan
+from raftkv.state.mvcc.schema import REVISION, TOMBSTONE, VERSION_COUNT
+from raftkv.state.mvcc.store import Store
+
+ENTRIES_PER_RECORD: Final = 8
+BYTES_PER_ENTRY: Final = 256
+"""Walking over a record takes as long as scanning `ENTRIES_PER_RECORD` entries, and one more for this much value."""
+WORK_SHARE: Final = 2 / 3
+"""The scan's share of the work for a record. The sweep is the rest."""
+SLICE_FACTOR_MAX: Final = 10
+"""A slice has at most this many entries for each record, because all of them might be obsolete."""
+
+_pack_obsolete = OBSOLETE.pack
+
+
+def scan_from(store: Store, start: bytes) -> Scan | None:
+    """Plan a scan for the records from `start` on. Returns None if a walk is faster, or if there are long keys."""
+    cursor, long = store.revisions_cursor, store.long_keys
+    if not cursor.set_range(start) or (long is not None and long.index.cursor.first()):
+        return None
+    first = REVISION.unpack(cursor.key())[0]
+    last = min(store.removable_revision, first + ROUND_RECORDS - 1)
+    if last < first:
+        return None
+    values = store.txn.stat(store.environment.revisions)
+    value_bytes = values["psize"] * (values["leaf_pages"] + values["overflow_pages"]) // values["entries"]
+    entries_per_record = values["entries"] / (last - first + 1)
+    if entries_per_record > ENTRIES_PER_RECORD + value_bytes // BYTES_PER_ENTRY:
+        return None
+    return Scan(last, max(1.0, entries_per_record))
+
+
+def scan_some(store: Store, work: Round, records: int) -> float:
+    """Remove the obsolete ones of the next entries, and note their values. Returns the work, in records."""
+    scan, cursor = work.scan, store.index_cursor
+    assert scan is not None, "the round has no scan"
+    count = int(records * min(scan.entries_per_record / WORK_SHARE, SLICE_FACTOR_MAX))
+    is_there = cursor.first() if scan.next_entry is None else cursor.set_range_dup(*scan.next_entry)
+    assert is_there, f"{scan.next_entry} has left the index"
+    # The entry after the slice shows whether the last one was replaced.
+    entries = list(islice(cursor, count + 1))
+    if len(entries) > count:
+        scan.next_entry = entries[-1]
+    else:
+        entries.append((b"", b""))
+        work.scan = None
+    end = REVISION.pack(scan.last_revision + 1, 0)
+    kept = min(end, REVISION.pack(store.compact_revision, 0))
+    obsolete = [
+        (key, packed)
+        for (key, packed), (next_key, later) in pairwise(entries)
+        if packed < kept and ((key == next_key and later < end) or packed[VERSION_COUNT] == TOMBSTONE)
+    ]
+    if obsolete:
+        keys, versions = zip(*obsolete, strict=True)
+        are_gone = all(map(store.index_txn.delete, keys, versions, repeat(store.environment.index)))
+        assert are_gone, f"an entry from {keys[0]!r} on is not in the index"
+        work.add_values([_pack_obsolete(packed, crc32(key + packed)) for key, packed in obsolete])
+        work.weight += len(obsolete)
+    return WORK_SHARE * count / scan.entries_per_record
