@@ -51,10 +51,11 @@ def encode_entry_parts(entry: Entry) -> tuple[bytes, bytes]:
     The second part is `entry.data` itself, so that the payload is copied only once. Protobuf allows any order of
     fields.
     """
-    head = _ENTRY_LAYOUT % (rare_varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(entry.data)))
+    data = entry.data
+    head = _ENTRY_LAYOUT % (rare_varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(data)))
     if entry.membership is not None:
         head = peer_pb2.Entry(membership=_membership_to_pb(entry.membership)).SerializeToString() + head
-    return head, entry.data
+    return head, data
 
 
 def _layout(message: Any, *names: str) -> bytes:

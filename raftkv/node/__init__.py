@@ -29,7 +29,7 @@ other modules each have one duty:
 - `hashes.py` computes hashes of the whole state.
 - `tie_breaker.py` sends requests to the record that lets half of the voters continue.
 - `snapshots.py` sends snapshots to followers that are too far behind.
-- `compaction.py` decides how much of the log to keep.
+- `compaction.py` decides how much of the log to keep, and `kept_log.py` keeps more on disk for a follower.
 - `commit_notifier.py` sends new commit indexes to the followers.
 - `lease_clock.py` writes the elapsed time into the log, because leases depend on it.
 - `recovery.py` creates the Raft core from the data that a crash has left on disk.

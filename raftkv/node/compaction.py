@@ -1,4 +1,4 @@
-"""Decides how much of the applied log to keep for followers that are behind."""
+"""Decides how much of the applied log every node keeps. A leader keeps more while a follower needs it (`kept_log`)."""
 
 from __future__ import annotations
 
@@ -40,23 +40,17 @@ class LogRetention:
         self._sizes.clear()
         self._bytes = 0
 
-    def compactable(self, durable_index: int, *, at_most: int | None, snapshot_bytes: int = 0) -> int:
+    def compactable(self, durable_index: int) -> int:
         """Return the index up to which log entries can be removed now, or 0 if removing them is not worth a write yet.
 
-        Args:
-            durable_index: index of the last entry whose effect is on the state machine's disk. A restarted node applies
-                later entries again, so the log must keep them.
-            at_most: a follower that continues from a snapshot needs the entries after this index.
-            snapshot_bytes: size of a snapshot. If the log becomes larger than this, its entries are no longer kept for
-                the follower, because sending another snapshot takes less time.
+        `durable_index` is that of the last entry whose effect is on the state machine's disk. A restarted node applies
+        later entries again, so the log must keep them.
         """
-        is_kept = at_most is not None and self._bytes <= max(snapshot_bytes, self._bytes_retained)
-        limit = min(durable_index, at_most) if at_most is not None and is_kept else durable_index
         count, size = len(self._sizes), self._bytes
         index = dropped = 0
         for entry_index, entry_size in self._sizes:
             is_surplus = count > self._entries_retained or size > self._bytes_retained
-            if not is_surplus or entry_index > limit:
+            if not is_surplus or entry_index > durable_index:
                 break
             index = entry_index
             count, size, dropped = count - 1, size - entry_size, dropped + 1

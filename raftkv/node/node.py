@@ -57,6 +57,7 @@ from raftkv.node.health.health import Health
 from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.inbox import Inbox
+from raftkv.node.kept_log import KeptLog
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.membership.pending_members import PendingMembers
 from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits
@@ -168,6 +169,9 @@ class Node:
             raft, self.inbox, tie_breaker, call_s=config.tie_breaker_call_s, read_s=config.tie_breaker_read_s
         )
         self._retention = LogRetention(config.entries_retained, config.log_bytes_retained)
+        self._log_bytes_retained = config.log_bytes_retained
+        self._surplus_index = 0
+        """Index up to which the write-ahead log was compacted."""
         self._ticker = Ticker(config.tick_s, self.inbox.wake_now)
         self._leader_change = asyncio.Event()
         """Set when the leader changes, and then replaced by a new event. It is also set when the node stops."""
@@ -192,6 +196,12 @@ class Node:
         self._saves = SaveQueue(log_writer, transport, self.inbox)
         self._snapshots = SnapshotSender(
             self._raft, applier, transport, self.inbox, directory=snapshot_dir, flight=self.flight
+        )
+        self._kept_log = KeptLog(
+            self._raft,
+            snapshot_dir,
+            bytes_retained=self._log_bytes_retained,
+            failed=lambda error: self.inbox.post(Failed(error)),
         )
         self._pending_members.appended(self._raft.entries(self._raft.applied_index + 1))
         self._publish_peers()
@@ -399,6 +409,8 @@ class Node:
         self._raft.tick(passed.ticks)
         self._requests.tick(passed.ticks)
         self._leases.tick(passed.ticks + passed.missed_ticks)
+        if self._surplus_index >= self._raft.first_index:
+            self._compact_kept_log()
 
     def _pace(self) -> None:
         """Decide how much may be proposed until the next tick, and tell the peers if this node is busy."""
@@ -470,7 +482,9 @@ class Node:
                 self.flight.heard(event.messages)
                 self._commit_notifier.received(event.messages)
                 for message in event.messages:
-                    if not (self.pacer.is_full and isinstance(message, AppendRequest) and message.entries):
+                    if self.pacer.is_full and isinstance(message, AppendRequest) and message.entries:
+                        self.pacer.ignored_entries = max(0, message.commit_index - self._raft.last_index)
+                    else:
                         self._raft.step(message)
             case Saved():
                 self._saves.saved(event.mark)
@@ -675,13 +689,17 @@ class Node:
         self._transport.set_peers([member for member in everybody if member.ID != self._raft.node_id])
 
     def _compact_log(self) -> None:
-        needed = self._snapshots.oldest_index_needed(durable_index=self._durable_index)
-        index = self._retention.compactable(self._durable_index, at_most=needed, snapshot_bytes=self.bytes_on_disk)
+        index = self._retention.compactable(self._durable_index)
         if index >= self._raft.first_index and not self._saves.is_holding:
             term = self._raft.term_at(index)
             assert term is not None, f"applied entry {index} is not in the log"
             self._log_writer.compact(SnapshotMeta(index, term, self._raft.membership_at(index)))
-            self._raft.compact(index)
+            self._surplus_index = index
+            self._compact_kept_log()
+
+    def _compact_kept_log(self) -> None:
+        needed = self._snapshots.oldest_index_needed(durable_index=self._durable_index)
+        self._kept_log.compact(self._surplus_index, snapshot_index=needed, state_bytes=self.bytes_on_disk)
 
     def _check_running(self) -> None:
         if self._has_stopped:

@@ -61,6 +61,8 @@ FAR_BEHIND_S: Final = 1.0
 PATIENCE_S: Final = 15.0
 """A backlog above `FAR_BEHIND_S` is measured at this interval. If it has not shrunk, the member is left behind."""
 LEFT_BEHIND_BYTES_MAX: Final = 64 << 20
+WAITING_BYTES_MAX: Final = 256 << 20
+"""A member that is catching up holds at most this much of the log in memory, however much it has missed."""
 
 
 class Pacer:
@@ -70,6 +72,7 @@ class Pacer:
         allowance_bytes: how much may be proposed now; infinite while there is no limit.
         backlog_s: this node's own backlog.
         is_full: whether this node must ignore new entries, so that its memory stays bounded. The leader repeats them.
+        ignored_entries: number of committed entries that this node lacked when it last ignored some. The caller sets it.
         slowed_by: the member whose backlog has caused the limit; 0 while there is none.
         slowed_s: for how long writes have waited for the limit since the start, by the member that was the reason.
         slowed_shares: the same, as a share of the last few seconds.
@@ -85,6 +88,7 @@ class Pacer:
         """The backlog that each peer has reported, the member that has it, and the time of the report."""
         self._measure_at = math.inf
         self._measured_bytes = math.inf
+        self._measured_entries = self.ignored_entries = 0
         self._is_too_slow = False
         self.allowance_bytes = math.inf
         self.backlog_s = 0.0
@@ -137,7 +141,7 @@ class Pacer:
         has_backlog = waiting_bytes > BACKLOG_BYTES_MIN and self._speed.per > 0
         self.backlog_s = waiting_bytes / speed if has_backlog else 0.0
         self._watch_progress(waiting_bytes)
-        self.is_full = waiting_bytes > LEFT_BEHIND_BYTES_MAX and self.is_left_behind
+        self.is_full = waiting_bytes > (LEFT_BEHIND_BYTES_MAX if self.is_left_behind else WAITING_BYTES_MAX)
         factor, member = self._lowest_factor()
         if factor < 1:
             self.slowed_by = member
@@ -167,8 +171,10 @@ class Pacer:
             self._is_too_slow, self._measure_at, self._measured_bytes = False, self._now_s + PATIENCE_S, math.inf
         elif self._now_s >= self._measure_at:
             # The first measurement always passes, because a returning member is still receiving what it has missed.
-            self._is_too_slow |= waiting_bytes >= self._measured_bytes
+            has_received = self.ignored_entries < self._measured_entries
+            self._is_too_slow |= waiting_bytes >= self._measured_bytes and not has_received
             self._measure_at, self._measured_bytes = self._now_s + PATIENCE_S, waiting_bytes
+            self._measured_entries = self.ignored_entries
 
     def _lowest_factor(self) -> tuple[float, NodeId]:
         """Return the limit as a multiple of the speed, and the member that is the reason."""

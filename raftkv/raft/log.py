@@ -174,6 +174,15 @@ class Log:
         del self._bytes_up_to[:count]
         self.base_index, self.base_term = index, term
 
+    def replace(self, entries: Iterable[Entry]) -> None:
+        """Exchange applied entries for objects with the same content, unless they were compacted meanwhile."""
+        for entry in entries:
+            if entry.index > self.base_index:
+                old = self.entry(entry.index)
+                assert entry.index <= self.applied_index, f"{entry} is beyond applied {self.applied_index}"
+                assert (entry.term, entry.size) == (old.term, old.size), f"{entry} differs from {old}"
+                self._entries[entry.index - self.base_index - 1] = entry
+
     def commit_to(self, index: int) -> bool:
         """Raise the commit index. Returns False if it is already at least `index`, as after a delayed message."""
         assert index <= self.last_index, f"commit {index} beyond last {self.last_index}"

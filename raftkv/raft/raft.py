@@ -272,6 +272,10 @@ class Raft:
         self._state.log.compact(index)
         self._state.memberships.compact(self._state.log.base_index)
 
+    def replace_entries(self, entries: Sequence[Entry]) -> None:
+        """Exchange applied entries for objects with the same content, which may keep their data outside of memory."""
+        self._state.log.replace(entries)
+
     def snapshot_sent(self, node: NodeId, index: int) -> None:
         """Report that the follower has received and verified a snapshot at `index`."""
         if isinstance(self._roles.role, Leader):
@@ -368,6 +372,11 @@ class Raft:
         """Return all log entries from index `first` on. `first` must not be lower than `first_index`."""
         log = self._state.log
         return log.slice(first, log.last_index, UNLIMITED_BYTES)
+
+    def bytes_after(self, index: int) -> int:
+        """Return the total size of the log entries after `index`."""
+        log = self._state.log
+        return log.bytes_between(max(index, log.base_index), log.last_index)
 
     def term_starts(self, after: int) -> list[Entry]:
         """Return the first entry of each term among the entries after the index `after`, in the order of the log."""

@@ -16,57 +16,41 @@ def test_a_short_log_is_not_compacted() -> None:
     log = LogRetention(1_000, NEVER_BYTES)
     log.add(entries(1, 1_000))
 
-    assert log.compactable(1_000, at_most=None) == 0
+    assert log.compactable(1_000) == 0
 
 
 def test_the_oldest_entries_are_compacted_first() -> None:
     log = LogRetention(1_000, NEVER_BYTES)
     log.add(entries(1, 1_000 + STEP_ENTRIES_MIN))
 
-    assert log.compactable(2_000, at_most=None) == STEP_ENTRIES_MIN
-    assert log.compactable(2_000, at_most=None) == 0
+    assert log.compactable(2_000) == STEP_ENTRIES_MIN
+    assert log.compactable(2_000) == 0
 
 
 def test_few_entries_are_not_compacted() -> None:
     log = LogRetention(10, NEVER_BYTES)
     log.add(entries(1, 10 + STEP_ENTRIES_MIN - 1))
 
-    assert log.compactable(1_000, at_most=None) == 0
+    assert log.compactable(1_000) == 0
     log.add(entries(10 + STEP_ENTRIES_MIN, 10 + STEP_ENTRIES_MIN))
-    assert log.compactable(1_000, at_most=None) == STEP_ENTRIES_MIN
+    assert log.compactable(1_000) == STEP_ENTRIES_MIN
 
 
 def test_entries_needed_for_a_restart_are_kept() -> None:
     log = LogRetention(10, NEVER_BYTES)
     log.add(entries(1, 2_000))
 
-    assert log.compactable(500, at_most=None) == 500
-
-
-def test_entries_behind_a_snapshot_in_transfer_are_kept() -> None:
-    log = LogRetention(10, NEVER_BYTES)
-    log.add(entries(1, 2_000))
-
-    assert log.compactable(1_500, at_most=400) == 400
-    assert log.compactable(1_500, at_most=None) == 1_500
-
-
-def test_a_log_larger_than_the_snapshot_in_transfer_is_compacted() -> None:
-    log = LogRetention(1_000, 80_000)
-    log.add(entries(1, 100, size=10_000))
-
-    assert log.compactable(100, at_most=1, snapshot_bytes=2_000_000) == 1
-    assert log.compactable(100, at_most=1, snapshot_bytes=900_000) > 90
+    assert log.compactable(500) == 500
 
 
 def test_large_entries_are_compacted_by_size() -> None:
     log = LogRetention(1_000, 80_000)
     log.add(entries(1, 12, size=10_000))
 
-    index = log.compactable(12, at_most=None)
+    index = log.compactable(12)
 
     assert index == 5
-    assert log.compactable(12, at_most=None) == 0
+    assert log.compactable(12) == 0
 
 
 def test_an_installed_snapshot_resets_the_sizes() -> None:
@@ -75,4 +59,4 @@ def test_an_installed_snapshot_resets_the_sizes() -> None:
     log.reset()
     log.add(entries(5_000, 5_009))
 
-    assert log.compactable(6_000, at_most=None) == 0
+    assert log.compactable(6_000) == 0

@@ -117,11 +117,11 @@ def test_the_report_of_a_silent_member_expires() -> None:
 
 
 def test_a_member_that_catches_up_reports_its_backlog_and_accepts_entries() -> None:
-    model = Model(waiting_bytes=100 * SPEED)
+    model = Model(waiting_bytes=50 * SPEED)
 
     model.run(60, offered=0, others=0.5 * SPEED)
 
-    assert model.pacer.reported_backlog_s == pytest.approx(70, rel=0.01)
+    assert model.pacer.reported_backlog_s == pytest.approx(20, rel=0.01)
     assert model.pacer.is_catching_up
     assert not model.pacer.is_full
 
@@ -134,6 +134,20 @@ def test_a_member_whose_backlog_does_not_shrink_is_left_behind_until_it_has_caug
 
     model.run(2 * pacing.PATIENCE_S + 3, offered=0)
     assert not model.pacer.is_left_behind
+
+
+@pytest.mark.parametrize(("received", "is_left_behind"), [(100, False), (-100, True)])
+def test_a_member_that_has_missed_more_than_it_can_hold_gets_help_while_it_comes_closer(
+    received: int, is_left_behind: bool
+) -> None:
+    model = Model(waiting_bytes=pacing.WAITING_BYTES_MAX + SPEED)
+
+    for second in range(3 * int(pacing.PATIENCE_S)):
+        model.pacer.ignored_entries = 10_000 - received * second
+        model.run(1, offered=0, others=SPEED)
+
+    assert model.pacer.is_full
+    assert model.pacer.is_left_behind == is_left_behind
 
 
 def test_a_member_that_applies_nothing_reports_no_backlog() -> None:

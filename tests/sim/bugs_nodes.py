@@ -180,8 +180,8 @@ def log_starts_anew_before_the_snapshot_is_the_state(plant: Planter) -> None:
 def log_is_compacted_to_what_is_not_committed(plant: Planter) -> None:
     original = LogRetention.compactable
 
-    def compactable(self: LogRetention, durable_index: int, **limits: int | None) -> int:
-        return original(self, FOR_EVER, **limits)
+    def compactable(self: LogRetention, durable_index: int) -> int:
+        return original(self, FOR_EVER)
 
     plant(LogRetention, "compactable", compactable)
 

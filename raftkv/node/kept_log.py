@@ -1,0 +1,178 @@
+"""Keeps old log entries for followers that are behind, so that they need no snapshot of a large state.
+
+    first_index                 written                  surplus                    last_index
+        │  in a temporary file     │  in memory, about      │  in memory, and in the    │
+        │                          │  to be written         │  write-ahead log          │
+
+The write-ahead log is compacted up to the *surplus* index, whatever the followers need (`compaction`). The leader's Raft
+core keeps earlier entries only for a follower, and their data moves into temporary files. After a restart they are gone,
+and the follower gets a snapshot instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import tempfile
+import threading
+import weakref
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+from raftkv.disk import disk_errors
+from raftkv.errors import DiskFullError, StorageError
+from raftkv.node.health.watchdogs import free_bytes
+from raftkv.raft import Raft
+from raftkv.raft.types import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
+
+STATE_BYTES_MIN: Final = 64 << 20
+"""A snapshot of a smaller state takes only seconds, so no entries are kept to avoid it."""
+ENTRIES_MAX: Final = 200_000
+"""No more entries are kept to avoid a snapshot, because each still needs about 300 bytes of memory."""
+WRITE_BYTES_MIN: Final = 4 << 20
+FILE_BYTES: Final = 64 << 20
+"""A new file is begun at this size, so that the space of entries that were sent is freed."""
+
+log = logging.getLogger("raftkv.node")
+
+
+class KeptLog:
+    """Compacts the log of the Raft core, as far as no follower needs it.
+
+    Args:
+        raft: the core.
+        directory: place of the temporary files, which have no names.
+        bytes_retained: this many bytes are kept after a snapshot, even if the state is smaller.
+        failed: called after an unexpected error.
+    """
+
+    def __init__(
+        self, raft: Raft, directory: Path, *, bytes_retained: int, failed: Callable[[BaseException], None]
+    ) -> None:
+        self._raft = raft
+        self._directory = directory
+        self._bytes_retained = bytes_retained
+        self._failed = failed
+        self._written_index = 0
+        self._file: _File | None = None
+        self._writing: asyncio.Task[list[Entry]] | None = None
+        self._can_write = True
+
+    def compact(self, surplus_index: int, *, snapshot_index: int | None, state_bytes: int) -> None:
+        """Remove the entries up to `surplus_index` from memory.
+
+        Args:
+            surplus_index: the last entry that this node itself does not need.
+            snapshot_index: a follower that continues from a snapshot needs the entries after this index.
+            state_bytes: size of the state. If the log becomes larger, another snapshot takes less time.
+        """
+        raft = self._raft
+        raft.compact(min([surplus_index, *self._needed_after(snapshot_index, state_bytes)]))
+        written_index = max(self._written_index, raft.first_index - 1)
+        if surplus_index < raft.first_index:
+            self._file, self._can_write = None, True
+        elif (
+            self._can_write
+            and self._writing is None
+            and raft.bytes_after(written_index) - raft.bytes_after(surplus_index) >= WRITE_BYTES_MIN
+        ):
+            entries = raft.entries(written_index + 1)[: surplus_index - written_index]
+            self._written_index = surplus_index
+            self._writing = asyncio.create_task(asyncio.to_thread(self._write, entries, state_bytes))
+            self._writing.add_done_callback(self._written)
+
+    def _needed_after(self, snapshot_index: int | None, state_bytes: int) -> Iterator[int]:
+        raft, base_index = self._raft, self._raft.first_index - 1
+        if snapshot_index is not None and raft.bytes_after(snapshot_index) <= max(state_bytes, self._bytes_retained):
+            yield snapshot_index
+        if state_bytes < STATE_BYTES_MIN or not self._can_write:
+            return
+        for follower in raft.status().followers.values():
+            # A new leader has no match index for a follower that is down, so it keeps all that it has.
+            index = max(follower.match_index, base_index)
+            is_short = 2 * raft.bytes_after(index) <= state_bytes and raft.last_index - index <= ENTRIES_MAX
+            if is_short and follower.next_index > base_index:
+                yield index
+
+    def _write(self, entries: Sequence[Entry], state_bytes: int) -> list[Entry]:
+        """On another thread, write the data of the entries, and return the entries that stand for them."""
+        with disk_errors(self._directory):
+            if free_bytes(self._directory) < state_bytes + FILE_BYTES:
+                raise DiskFullError(f"{self._directory} would have no room for a snapshot")
+            file = self._file
+            if file is None or file.size >= FILE_BYTES:
+                file = self._file = _File(self._directory, self._damaged)
+            return file.append([entry for entry in entries if entry.kind is EntryKind.COMMANDS])
+
+    def _written(self, writing: asyncio.Task[list[Entry]]) -> None:
+        self._writing = None
+        if writing.cancelled():
+            return
+        if (error := writing.exception()) is None:
+            self._raft.replace_entries(writing.result())
+        elif isinstance(error, StorageError):
+            log.warning("cannot keep the log on disk for a follower that is behind: %s", error)
+            self._can_write = False
+        else:
+            self._failed(error)
+
+    def _damaged(self) -> None:
+        """Remove all written entries, so that the follower gets a snapshot. The core might be in use at the moment."""
+        self._can_write = False
+        asyncio.get_running_loop().call_soon(self._raft.compact, self._written_index)
+
+
+class _File:
+    """A temporary file, which exists as long as an entry refers to it."""
+
+    def __init__(self, directory: Path, damaged: Callable[[], None]) -> None:
+        self._directory = directory
+        self._damaged = damaged
+        self.size = 0
+        with tempfile.TemporaryFile(dir=directory) as file:
+            self.descriptor = os.dup(file.fileno())
+        # Closing the file frees its blocks, which must not stall the event loop.
+        closing = threading.Thread(target=os.close, args=(self.descriptor,), daemon=True)
+        weakref.finalize(self, closing.start).atexit = False
+
+    def append(self, entries: Sequence[Entry]) -> list[Entry]:
+        written: list[Entry] = []
+        with open(self.descriptor, "wb", buffering=1 << 20, closefd=False) as file:
+            for entry in entries:
+                written.append(_WrittenEntry(entry, self, self.size))
+                self.size += file.write(entry.data)
+        return written
+
+    def read(self, offset: int, size: int, checksum: int) -> bytes:
+        """Raises: StorageError."""
+        try:
+            with disk_errors(self._directory):
+                data = os.pread(self.descriptor, size, offset)
+            if crc32(data) != checksum:
+                raise StorageError(f"{self._directory}: a temporary copy of the log is damaged")
+        except StorageError:
+            self._damaged()
+            raise
+        return data
+
+
+class _WrittenEntry(Entry):
+    """An entry that reads its data from a file, and checks it, at each use."""
+
+    __slots__ = ("_checksum", "_data_bytes", "_file", "_offset")
+
+    def __init__(self, entry: Entry, file: _File, offset: int) -> None:
+        for name in ("index", "term", "kind", "membership"):
+            setattr(self, name, getattr(entry, name))
+        self._file, self._offset, self._data_bytes, self._checksum = file, offset, len(entry.data), crc32(entry.data)
+
+    @property
+    def size(self) -> int:
+        return self._data_bytes + ENTRY_OVERHEAD_BYTES
+
+    @property
+    def data(self) -> bytes:
+        return self._file.read(self._offset, self._data_bytes, self._checksum)
