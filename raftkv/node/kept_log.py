@@ -67,7 +67,7 @@ class KeptLog:
         Args:
             surplus_index: the last entry that this node itself does not need.
             snapshot_index: a follower that continues from a snapshot needs the entries after this index.
-            state_bytes: size of the state. If the log becomes larger, another snapshot takes less time.
+            state_bytes: size of a snapshot. If the log becomes larger, the snapshot takes less time.
         """
         raft = self._raft
         raft.compact(min([surplus_index, *self._needed_after(snapshot_index, state_bytes)]))
@@ -93,7 +93,7 @@ class KeptLog:
         for follower in raft.status().followers.values():
             # A new leader has no match index for a follower that is down, so it keeps all that it has.
             index = max(follower.match_index, base_index)
-            is_short = 2 * raft.bytes_after(index) <= state_bytes and raft.last_index - index <= ENTRIES_MAX
+            is_short = raft.bytes_after(index) <= state_bytes and raft.last_index - index <= ENTRIES_MAX
             if is_short and follower.next_index > base_index:
                 yield index
 

@@ -699,7 +699,8 @@ class Node:
 
     def _compact_kept_log(self) -> None:
         needed = self._snapshots.oldest_index_needed(durable_index=self._durable_index)
-        self._kept_log.compact(self._surplus_index, snapshot_index=needed, state_bytes=self.bytes_on_disk)
+        state_bytes = min(self.bytes_in_use, self.bytes_on_disk)
+        self._kept_log.compact(self._surplus_index, snapshot_index=needed, state_bytes=state_bytes)
 
     def _check_running(self) -> None:
         if self._has_stopped:

@@ -113,7 +113,7 @@ async def test_a_follower_gets_a_snapshot_if_the_log_would_cost_more(
     leader, late = members[1], members[3]
     for name, value in limits.items():
         monkeypatch.setattr(kept_log, name, value)
-    await write(leader, state_bytes=LARGE_STATE if "ENTRIES_MAX" in limits else 60_000)
+    await write(leader, state_bytes=LARGE_STATE if "ENTRIES_MAX" in limits else 30_000)
 
     await catch_up(leader, late)
 

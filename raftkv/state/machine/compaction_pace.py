@@ -22,6 +22,9 @@ RECORDS_PER_RECORD = 1.5
 the removal might never catch up. A higher value removes them earlier, but leaves less time for requests meanwhile.
 """
 
+RECORD_BYTES = 64 << 10
+"""Writes of this total size count as another record, because a slice can hold only a few very large values."""
+
 RECORDS_PER_JOB = 2
 """Additional records to check for each job, so that the removal continues while all jobs are reads. This takes a fifth
 of the time of a short read.
@@ -46,9 +49,9 @@ class CompactionPace:
         self._slice_records = slice_records
         self._owed = 0.0
 
-    def wrote(self, records: int) -> None:
-        """Add the removal work that is due for `records` new records."""
-        self._owed += RECORDS_PER_RECORD * records
+    def wrote(self, records: int, size_bytes: int = 0) -> None:
+        """Add the removal work that is due for `records` new records of this total size."""
+        self._owed += RECORDS_PER_RECORD * (records + size_bytes // RECORD_BYTES)
 
     def looked_at(self, records: float) -> None:
         """Count this number of compacted records as checked, so that they are no longer overdue."""

@@ -38,6 +38,8 @@ SLICE_BYTES: Final = 1 << 20
 RECORD_BYTES: Final = 1024
 """Values of this total size count as another record, so that the space of large values is freed sooner."""
 PARTS: Final = 3
+WORK_SHARE_MIN: Final = 0.1
+"""A slice counts as at least this share of a whole one, which limits the slices that a request can wait for."""
 
 _pack_obsolete = OBSOLETE.pack
 
@@ -78,7 +80,7 @@ def compact_some(store: Store, *, records: int) -> bool:
         _prune(store, work, PARTS * records)
     else:
         _sweep(store, work, PARTS * records)
-    store.compaction_work += done
+    store.compaction_work += max(done, WORK_SHARE_MIN * records)
     return is_due(store)
 
 

@@ -37,6 +37,7 @@ import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
 from raftkv.state.mvcc.checking import check_and_index
+from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 
@@ -354,6 +355,13 @@ class Environment:
 
     # --- copies and closing -------------------------------------------------------------------------------------------
 
+    def fetch_file(self) -> None:
+        """Bring the data file into the kernel's cache, before a reader would fetch all of it page by page. The reader
+        must be open already. This is only a hint: the reader works even if the file cannot be opened any more.
+        """
+        with suppress(OSError), (self.path / DATA_FILE).open("rb") as file:
+            fetch(file.fileno(), 0, self.committed_bytes)
+
     def copy_to(self, descriptor: int, reader: Reader) -> None:
         """Write the state that `reader` sees to a file, without free pages. Any thread may call this, even while the
         store changes.
@@ -361,6 +369,7 @@ class Environment:
         Raises:
             CorruptionError, DiskFullError, StorageError
         """
+        self.fetch_file()
         with lmdb_errors("copy the state", descriptor):
             self._env.copyfd(descriptor, compact=True, txn=reader.txn)
 

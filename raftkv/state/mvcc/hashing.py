@@ -78,9 +78,11 @@ def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
     assert not store.dirty, "the counters are ahead of what is committed"
     store.commit_index()
     databases, compact_revision, reader = _databases_of(store), store.compact_revision, store.reader()
+    environment = store.environment
 
     def run() -> StateHash:
         with reader, lmdb_errors("hash"):
+            environment.fetch_file()
             number = hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision)
             return StateHash(number, compact_revision, revision)
 

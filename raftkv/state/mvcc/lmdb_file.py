@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import os
 import struct
+from array import array
 from collections.abc import Callable, Iterator
 from itertools import islice
 from operator import itemgetter
@@ -87,6 +88,13 @@ class Meta(NamedTuple):
     main: Tree
     last_page: int
     transaction: int
+
+
+def fetch(descriptor: int, offset: int, size: int) -> None:
+    """Ask the kernel to read a part of a file into its cache."""
+    if hasattr(os, "posix_fadvise"):  # macOS lacks it.
+        for start in range(offset, offset + size, _BLOCK_BYTES):
+            os.posix_fadvise(descriptor, start, _BLOCK_BYTES, os.POSIX_FADV_WILLNEED)
 
 
 class PageFile:
@@ -210,7 +218,7 @@ class PageFile:
     def in_order(self, places: list[_T], page_of: Callable[[_T], int]) -> Iterator[_T]:
         """Sort places by their pages and yield them, after asking the kernel to fetch these and the following ones."""
         places.sort(key=page_of)
-        blocks = [page_of(place) * self._page_bytes // _BLOCK_BYTES for place in places]
+        blocks = array("Q", (page_of(place) * self._page_bytes // _BLOCK_BYTES for place in places))
         ahead = iter(dict.fromkeys(blocks))
         for block in islice(ahead, _AHEAD_BLOCKS):
             self._fetch(block)
@@ -222,9 +230,8 @@ class PageFile:
             yield place
 
     def _fetch(self, block: int) -> None:
-        # A damaged page can name a block beyond the end. macOS lacks the call.
-        if block * _BLOCK_BYTES < self.used_bytes and hasattr(os, "posix_fadvise"):
-            os.posix_fadvise(self._descriptor, block * _BLOCK_BYTES, _BLOCK_BYTES, os.POSIX_FADV_WILLNEED)
+        if block * _BLOCK_BYTES < self.used_bytes:  # A damaged page can name a block beyond the end.
+            fetch(self._descriptor, block * _BLOCK_BYTES, _BLOCK_BYTES)
 
     def page(self, number: int, kind: int) -> bytes:
         """Return a page of a tree. Raises CorruptionError unless it is of the expected `kind`, such as a leaf."""

@@ -60,7 +60,7 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
 def test_compaction_keeps_up_with_large_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries_per_record: int
 ) -> None:
-    monkeypatch.setattr(compaction, "SLICE_BYTES", 2_000)
+    monkeypatch.setattr(compaction, "SLICE_BYTES", 10_000)
     monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", entries_per_record)
     machine = open_machine(tmp_path, compact_records=SLICE, memory_index_from=1)
     while machine.compact_some():
