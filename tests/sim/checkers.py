@@ -222,30 +222,32 @@ class Checkers:
             previous = entry.term
         if raft.role is LEADER:
             self._leader_extends(member, raft, entries)
-        view.take(entries)
+        else:
+            view.take(entries)
 
     def _leader_extends(self, member: Any, raft: Raft, entries: tuple[Entry, ...]) -> None:
+        for entry in entries:
+            if entry.membership is not None and entry.term == raft.term:
+                self._leader_changes_members(member, raft, entry, entry.membership)
+            member.view.take([entry])
+
+    def _leader_changes_members(self, member: Any, raft: Raft, entry: Entry, new: Membership) -> None:
         """The rules of membership changes (Raft dissertation, chapter 4, with its correction of 2015)."""
         view = member.view
-        for entry in entries:
-            if entry.membership is None or entry.term != raft.term:
-                continue
-            self.changes += 1
-            since, old = view.configs[-1]
-            if view.term_at(entry.index - 1) != entry.term:
-                self._takes_over(member, entry, old)
-                continue
-            if since > raft.commit_index:
-                raise Violation("one change at a time", f"{entry} at node {member.id} while {since} is not committed")
-            if raft.term_at(raft.commit_index) != raft.term:
-                raise Violation("change after own commit", f"{entry} at node {member.id}, commit {raft.commit_index}")
-            if not old.is_joint and len(old.voters ^ entry.membership.voters) > 1 and not entry.membership.is_joint:
-                raise Violation("joint consensus", f"{entry}: {old.voters} became {entry.membership.voters}")
-            for node in old.learners & entry.membership.voters:
-                if 10 * self.members[node].disk.last_index < 9 * view.last_index:
-                    raise Violation(
-                        "promoted when caught up", f"learner {node} of {view.last_index} entries lacks many"
-                    )
+        self.changes += 1
+        since, old = view.configs[-1]
+        if view.term_at(entry.index - 1) != entry.term:
+            self._takes_over(member, entry, old)
+            return
+        if since > raft.commit_index:
+            raise Violation("one change at a time", f"{entry} at node {member.id} while {since} is not committed")
+        if raft.term_at(raft.commit_index) != raft.term:
+            raise Violation("change after own commit", f"{entry} at node {member.id}, commit {raft.commit_index}")
+        if not old.is_joint and len(old.voters ^ new.voters) > 1 and not new.is_joint:
+            raise Violation("joint consensus", f"{entry}: {old.voters} became {new.voters}")
+        for node in old.learners & new.voters:
+            if 10 * self.members[node].disk.last_index < 9 * view.last_index:
+                raise Violation("promoted when caught up", f"learner {node} of {view.last_index} entries lacks many")
 
     def _takes_over(self, member: Any, entry: Entry, old: Membership) -> None:
         """Check a membership at the start of a term: half of the voters continues alone."""

@@ -27,6 +27,13 @@ def test_random_faults_break_no_invariant_and_the_cluster_recovers(block: int) -
         assert not isinstance(result, Failure), f"{result.what}\nreplay: {result.replay}"
 
 
+def test_a_membership_change_between_other_entries_of_one_save_is_no_takeover() -> None:
+    result = run_seed(2, 403)
+
+    assert isinstance(result, Result), result
+    assert result.changes > 0
+
+
 def test_equal_seeds_produce_equal_traces() -> None:
     first, second = [], []
 
