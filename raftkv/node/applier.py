@@ -46,8 +46,8 @@ PART_BYTES = 64 << 10
 LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
 """The event loop applies waiting entries itself only if they are within this size and `LOOP_ENTRIES_MAX`."""
-COMMITS_COUNTED_MAX_S = 1.0
-"""Limit of the commit time in one `Applied` event. A stall or a long idle compaction says little about the speed."""
+UPKEEP_COUNTED_MAX_S = 1.0
+"""Limit of the time for commits and compaction in one `Applied` event. A stall or a long idle compaction says little about the speed."""
 
 Task = Callable[[], None]
 Observer = Callable[[StateMachine], JobDone | None]
@@ -72,8 +72,8 @@ class ApplyQueue:
     ) -> None:
         self._machine = machine
         self._clock = clock
-        self._commits_s = 0.0
-        """Time spent on commits since the last `Applied` event."""
+        self._upkeep_s = 0.0
+        """Time spent on commits and overdue compaction since the last `Applied` event."""
         self._post = post
         self._wanted = wanted
         self._early_acks = EarlyAcks(machine, wanted=wanted)
@@ -224,7 +224,7 @@ class ApplyQueue:
             if self._machine.commit_due():
                 began = self._clock()
                 self._machine.commit(is_routine=True)
-                self._commits_s = min(self._commits_s + self._clock() - began, COMMITS_COUNTED_MAX_S)
+                self._count_upkeep(began)
             self._report_durable()
             if not is_open:
                 self._machine.close()
@@ -277,8 +277,11 @@ class ApplyQueue:
             self._read_next()
             self._apply_on()
             return True
+        began = self._clock()
         if self._machine.compact_before_job():
             wait_s = min(wait_s, PAUSE_S if self._is_idle else QUIET_S)
+            if self.backlog:
+                self._count_upkeep(began)
         self.pause()
         try:
             task = self._tasks.get(timeout=wait_s)
@@ -295,6 +298,9 @@ class ApplyQueue:
             return False
         task()
         return True
+
+    def _count_upkeep(self, began: float) -> None:
+        self._upkeep_s = min(self._upkeep_s + self._clock() - began, UPKEEP_COUNTED_MAX_S)
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         self._applying = self._steps_of(entries)
@@ -319,7 +325,7 @@ class ApplyQueue:
         batches = yield from self._machine.apply_in_steps(entries, wanted=self._wanted)
         has_changed = self._machine.members_version != version
         self._early_acks.verify(batches)
-        took_s, self._commits_s = self._clock() - began + self._commits_s, 0.0
+        took_s, self._upkeep_s = self._clock() - began + self._upkeep_s, 0.0
         self._post(Applied(entries[-1].index, batches, has_changed, self._machine.clock, took_s))
         self._observe()
 

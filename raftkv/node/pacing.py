@@ -1,6 +1,6 @@
 """Slows down the writes of this node's clients while a member applies entries more slowly than they are committed.
 
-    speed     bytes that this node applies per second of work, including database commits
+    speed     bytes that this node applies per second of work, including database commits and compaction
     backlog   bytes that are committed but not applied, divided by the speed: the wait of a read, in seconds
 
     limit / speed
@@ -41,9 +41,7 @@ OWN_BACKLOG_MAX_S: Final = 2 * PEER_TARGET_S
 before the other members have slowed down.
 """
 HELP_SHARE: Final = 0.3
-"""Lowest limit for the sake of another member, as a share of the speed. The speed leaves out compaction and reads, so
-this is about half of what a node can sustain.
-"""
+"""Lowest limit for the sake of another member, as a share of the speed."""
 SNAPSHOT_HELP_S: Final = 60.0
 """Maximum time for which writes are slowed down for a follower's snapshots, once per connection."""
 BACKLOG_BYTES_MIN: Final = 64 << 10
