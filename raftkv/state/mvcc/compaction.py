@@ -29,8 +29,16 @@ from typing import Final
 from zlib import crc32
 
 from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round
-from raftkv.state.mvcc.compaction_scan import scan_from, scan_some
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, SUB_MAX, TOMBSTONE, VERSION_COUNT, user_key_of
+from raftkv.state.mvcc.compaction_scan import plan_scan, scan_some
+from raftkv.state.mvcc.schema import (
+    KEY_BYTES_MAX,
+    REVISION,
+    REVISION_BYTES,
+    SUB_MAX,
+    TOMBSTONE,
+    VERSION_COUNT,
+    user_key_of,
+)
 from raftkv.state.mvcc.store import Store
 
 SLICE_BYTES: Final = 1 << 20
@@ -79,14 +87,15 @@ def compact_some(store: Store, *, records: int) -> bool:
     elif work.last_revisions:
         _prune(store, work, PARTS * records)
     else:
-        _sweep(store, work, PARTS * records)
+        _sweep(store, work, records if work.has_large_values else PARTS * records)
     store.compaction_work += max(done, WORK_SHARE_MIN * records)
     return is_due(store)
 
 
 def _new_round(store: Store) -> Round:
     work = Round()
-    work.scan = scan_from(store, _start_of_walk(store)) if store.has_memory_index else None
+    if store.has_memory_index:
+        plan_scan(store, work, _start_of_walk(store))
     if work.scan is not None:
         _note_walked(store, work.scan.last_revision, SUB_MAX)
         work.end_walk()
@@ -162,6 +171,8 @@ def _prune(store: Store, work: Round, records: int) -> None:
 def _sweep(store: Store, work: Round, records: int) -> None:
     """Delete the next values from the data file, and end the round after the last one."""
     if values := work.take_values(records):
+        if work.has_large_values:
+            store.environment.fetch_values(value[:REVISION_BYTES] for value in values)
         store.delete_values(values)
     if work.has_values:
         return

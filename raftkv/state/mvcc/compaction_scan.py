@@ -19,34 +19,37 @@ BYTES_PER_ENTRY: Final = 256
 """Walking over a record takes as long as scanning `ENTRIES_PER_RECORD` entries, and one more for this much value."""
 WORK_SHARE: Final = 2 / 3
 """The scan's share of the work for a record. The sweep is the rest."""
+WORK_SHARE_LARGE: Final = 1 / 4
+"""The same for large values, whose sweep counts as a whole record, because it reads a page for each."""
 SLICE_FACTOR_MAX: Final = 10
 """A slice has at most this many entries for each record, because all of them might be obsolete."""
 
 _pack_obsolete = OBSOLETE.pack
 
 
-def scan_from(store: Store, start: bytes) -> Scan | None:
-    """Plan a scan for the records from `start` on. Returns None if a walk is faster, or if there are long keys."""
+def plan_scan(store: Store, work: Round, start: bytes) -> None:
+    """Give a new round a scan for the records from `start` on, unless a walk is faster, or there are long keys."""
     cursor, long = store.revisions_cursor, store.long_keys
     if not cursor.set_range(start) or (long is not None and long.index.cursor.first()):
-        return None
+        return
     first = REVISION.unpack(cursor.key())[0]
     last = min(store.removable_revision, first + ROUND_RECORDS - 1)
     if last < first:
-        return None
+        return
     values = store.txn.stat(store.environment.revisions)
     value_bytes = values["psize"] * (values["leaf_pages"] + values["overflow_pages"]) // values["entries"]
     entries_per_record = values["entries"] / (last - first + 1)
-    if entries_per_record > ENTRIES_PER_RECORD + value_bytes // BYTES_PER_ENTRY:
-        return None
-    return Scan(last, max(1.0, entries_per_record))
+    if entries_per_record <= ENTRIES_PER_RECORD + value_bytes // BYTES_PER_ENTRY:
+        work.scan = Scan(last, max(1.0, entries_per_record))
+        work.has_large_values = value_bytes >= values["psize"]
 
 
 def scan_some(store: Store, work: Round, records: int) -> float:
     """Remove the obsolete ones of the next entries, and note their values. Returns the work, in records."""
     scan, cursor = work.scan, store.index_cursor
     assert scan is not None, "the round has no scan"
-    count = int(records * min(scan.entries_per_record / WORK_SHARE, SLICE_FACTOR_MAX))
+    share = WORK_SHARE_LARGE if work.has_large_values else WORK_SHARE
+    count = int(records * min(scan.entries_per_record / share, SLICE_FACTOR_MAX))
     is_there = cursor.first() if scan.next_entry is None else cursor.set_range_dup(*scan.next_entry)
     assert is_there, f"{scan.next_entry} has left the index"
     # The entry after the slice shows whether the last one was replaced.
@@ -69,4 +72,4 @@ def scan_some(store: Store, work: Round, records: int) -> float:
         assert are_gone, f"an entry from {keys[0]!r} on is not in the index"
         work.add_values([_pack_obsolete(packed, crc32(key + packed)) for key, packed in obsolete])
         work.weight += len(obsolete)
-    return WORK_SHARE * count / scan.entries_per_record
+    return share * count / scan.entries_per_record

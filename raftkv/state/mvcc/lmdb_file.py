@@ -25,8 +25,10 @@ from __future__ import annotations
 import os
 import struct
 from array import array
-from collections.abc import Callable, Iterator
-from itertools import islice
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
+from itertools import groupby, islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -94,7 +96,7 @@ def fetch(descriptor: int, offset: int, size: int) -> None:
     """Ask the kernel to read a part of a file into its cache."""
     if hasattr(os, "posix_fadvise"):  # macOS lacks it.
         for start in range(offset, offset + size, _BLOCK_BYTES):
-            os.posix_fadvise(descriptor, start, _BLOCK_BYTES, os.POSIX_FADV_WILLNEED)
+            os.posix_fadvise(descriptor, start, min(size, _BLOCK_BYTES), os.POSIX_FADV_WILLNEED)
 
 
 class PageFile:
@@ -114,8 +116,6 @@ class PageFile:
             self.used_bytes = (self.meta.last_page + 1) * self._page_bytes
             if self.size < self.used_bytes:
                 raise self.damaged(f"it is truncated: {self.size} bytes, its header says {self.used_bytes}")
-            self._met = bytearray(self.meta.last_page + 1)
-            self._met[:_META_PAGES] = b"\1" * _META_PAGES
         except BaseException:
             self.close()
             raise
@@ -229,6 +229,35 @@ class PageFile:
             current = block
             yield place
 
+    def fetch_large_values(self, name: bytes, keys: Iterable[bytes]) -> None:
+        """Ask the kernel for the first page of each large value with one of these ascending keys in a named database.
+
+        This is only a hint, so it checks nothing. A damaged file can raise CorruptionError or struct.error.
+        """
+        for data, offset in self._find(self.meta.main.root, self.meta.main.depth, [name]):
+            tree = Tree(*_TREE.unpack_from(data, offset))
+            for leaf, at in self._find(tree.root, tree.depth, keys, _BIG):
+                fetch(self._descriptor, _NUMBER.unpack_from(leaf, at)[0] % 2**40 * self._page_bytes, self._page_bytes)
+
+    def _find(
+        self, number: int, depth: int, keys: Iterable[bytes], flags: int = _SUBTREE
+    ) -> Iterator[tuple[bytes, int]]:
+        """Yield the leaf and the position of the data for each of the keys whose node has these flags."""
+        if not (0 < depth <= _DEPTH_MAX and number <= self.meta.last_page):
+            return
+        data = self._read(number * self._page_bytes, self._page_bytes)
+        pointers = _pointers(data)[0]
+
+        def key_at(offset: int) -> bytes:
+            return data[offset + _NODE_BYTES : offset + _NODE_BYTES + _unpack_node(data, offset)[3]]
+
+        for offset, some in groupby(keys, lambda key: pointers[bisect_right(pointers, key, 1, key=key_at) - 1]):
+            size_low, size_high, found, key_bytes = _unpack_node(data, offset)
+            if depth > 1:
+                yield from self._find(size_low | size_high << 16 | found << 32, depth - 1, some, flags)
+            elif found == flags and key_at(offset) in some:
+                yield data, offset + _NODE_BYTES + key_bytes
+
     def _fetch(self, block: int) -> None:
         if block * _BLOCK_BYTES < self.used_bytes:  # A damaged page can name a block beyond the end.
             fetch(self._descriptor, block * _BLOCK_BYTES, _BLOCK_BYTES)
@@ -251,6 +280,11 @@ class PageFile:
         if (found, flags, count) != (number, _OVERFLOW, pages):
             raise self.damaged(f"page {number} is not the first of {pages} pages of a large value")
         return data[_HEADER_BYTES:], pages
+
+    @cached_property
+    def _met(self) -> bytearray:
+        """1 for each page that was read."""
+        return bytearray(self.meta.last_page + 1)
 
     def _meet(self, number: int, count: int) -> None:
         if not _META_PAGES <= number <= len(self._met) - count or any(self._met[number : number + count]):

@@ -56,16 +56,16 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
     machine.close()
 
 
-@pytest.mark.parametrize("entries_per_record", [-1000, 1000], ids=["walk", "scan"])
+@pytest.mark.parametrize(("entries_per_record", "size"), [(-1000, 1_000), (1000, 5_000)], ids=["walk", "scan"])
 def test_compaction_keeps_up_with_large_values(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries_per_record: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries_per_record: int, size: int
 ) -> None:
     monkeypatch.setattr(compaction, "SLICE_BYTES", 10_000)
     monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", entries_per_record)
     machine = open_machine(tmp_path, compact_records=SLICE, memory_index_from=1)
     while machine.compact_some():
         pass
-    apply(machine, *(put(b"k%d" % (number % KEYS), bytes(1_000)) for number in range(2_000)))
+    apply(machine, *(put(b"k%d" % (number % KEYS), bytes(size)) for number in range(2_000)))
     compact_now(machine)
 
     while machine.removed_revision < machine.compact_revision:
