@@ -47,7 +47,7 @@ LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
 """The event loop applies waiting entries itself only if they are within this size and `LOOP_ENTRIES_MAX`."""
 UPKEEP_COUNTED_MAX_S = 1.0
-"""Limit of the time for commits and compaction in one `Applied` event. A stall or a long idle compaction says little about the speed."""
+"""Limit of the time for commits and compaction in one `Applied` event. A stall says little about the speed."""
 
 Task = Callable[[], None]
 Observer = Callable[[StateMachine], JobDone | None]
@@ -280,7 +280,7 @@ class ApplyQueue:
         began = self._clock()
         if self._machine.compact_before_job():
             wait_s = min(wait_s, PAUSE_S if self._is_idle else QUIET_S)
-            if self.backlog:
+            if self.given_index > self._machine.applied_index:  # Compaction between reads delays no entries.
                 self._count_upkeep(began)
         self.pause()
         try:

@@ -29,7 +29,7 @@ class Applied:
     clock: ClockView
     """The replicated clock, as it was after the entry at `index` was applied."""
     took_s: float = 0.0
-    """How long it took to apply entries and to commit the database since the previous event; 0 if this is not measured."""
+    """Time for applying entries, commits and compaction since the previous event; 0 if this is not measured."""
 
 
 @immutable

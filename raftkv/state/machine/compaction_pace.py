@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 RECORDS_PER_RECORD = 1.5
-"""Compacted records to check for each new record. The parts of a round count up to 4/3 for a record, so with this value
+"""Compacted records to check for each new record. The parts of a round count up to 4/3 for a record, so with 4/3
 the removal might never catch up. A higher value removes them earlier, but leaves less time for requests meanwhile.
 """
 

@@ -58,8 +58,8 @@ def is_due(store: Store) -> bool:
 
 
 def compact_some(store: Store, *, records: int) -> bool:
-    """Do the work for about `records` records, which is one part of a round for three times as many. Returns False if
-    no work is left. Large values end a slice early, so `Store.compaction_work` counts what was done.
+    """Do the work for about `records` records, which is one part of a round for up to three times as many. Returns False
+    if no work is left. Large values end a slice early, so it adds its real share to `Store.compaction_work`.
 
     Raises:
         lmdb.MapFullError

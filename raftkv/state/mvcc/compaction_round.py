@@ -37,7 +37,7 @@ class Round:
 
     Attributes:
         weight: the work of the walk so far, or that of the scan since the last sweep, in records.
-        has_large_values: whether a scan has found that most values have pages of their own.
+        has_large_values: whether a scan has found that the average value fills a page.
         scan: replaces the walk and the pruning; None if there is none, or if it has ended.
         last_revisions: for each key that remains to be pruned, the last of its revisions that the walk has read.
         keys: the keys to prune; None during the walk.

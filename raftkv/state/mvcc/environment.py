@@ -360,6 +360,8 @@ class Environment:
         """Bring the data file into the kernel's cache, before a reader would fetch all of it page by page. The reader
         must be open already. This is only a hint: the reader works even if the file cannot be opened any more.
         """
+        if 2 * self.committed_bytes > os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"):
+            return  # The end of the file would push its beginning out of the cache.
         with suppress(OSError), (self.path / DATA_FILE).open("rb") as file:
             fetch(file.fileno(), 0, self.committed_bytes)
 

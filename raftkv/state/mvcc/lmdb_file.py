@@ -100,7 +100,9 @@ def fetch(descriptor: int, offset: int, size: int) -> None:
 
 
 class PageFile:
-    """An LMDB file that no process writes to. Read each tree only once: a page that is read twice counts as damage."""
+    """An LMDB file that no process writes to. Read each tree only once: a page that is read twice counts as damage.
+    `fetch_large_values` only needs that no commit is in progress.
+    """
 
     def __init__(self, path: Path) -> None:
         """Raises: CorruptionError (the meta pages are damaged, or the file is truncated), StorageError."""
