@@ -47,6 +47,9 @@ class KeptLog:
         directory: place of the temporary files, which have no names.
         bytes_retained: this many bytes are kept after a snapshot, even if the state is smaller.
         failed: called after an unexpected error.
+
+    Attributes:
+        surplus_index: the last entry that this node itself does not need. The caller sets it.
     """
 
     def __init__(
@@ -56,23 +59,31 @@ class KeptLog:
         self._directory = directory
         self._bytes_retained = bytes_retained
         self._failed = failed
+        self.surplus_index = 0
         self._written_index = 0
         self._file: _File | None = None
         self._writing: asyncio.Task[list[Entry]] | None = None
         self._can_write = True
 
-    def compact(self, surplus_index: int, *, snapshot_index: int | None, state_bytes: int) -> None:
+    @property
+    def has_entries(self) -> bool:
+        return self.surplus_index >= self._raft.first_index
+
+    def stop(self) -> None:
+        if self._writing is not None:
+            self._writing.cancel()
+
+    def compact(self, *, snapshot_index: int | None, state_bytes: int) -> None:
         """Remove the entries up to `surplus_index` from memory.
 
         Args:
-            surplus_index: the last entry that this node itself does not need.
             snapshot_index: a follower that continues from a snapshot needs the entries after this index.
             state_bytes: size of a snapshot. If the log becomes larger, the snapshot takes less time.
         """
-        raft = self._raft
+        raft, surplus_index = self._raft, self.surplus_index
         raft.compact(min([surplus_index, *self._needed_after(snapshot_index, state_bytes)]))
         written_index = max(self._written_index, raft.first_index - 1)
-        if surplus_index < raft.first_index:
+        if not self.has_entries:
             self._file, self._can_write = None, True
         elif (
             self._can_write

@@ -170,8 +170,6 @@ class Node:
         )
         self._retention = LogRetention(config.entries_retained, config.log_bytes_retained)
         self._log_bytes_retained = config.log_bytes_retained
-        self._surplus_index = 0
-        """Index up to which the write-ahead log was compacted."""
         self._ticker = Ticker(config.tick_s, self.inbox.wake_now)
         self._leader_change = asyncio.Event()
         """Set when the leader changes, and then replaced by a new event. It is also set when the node stops."""
@@ -396,6 +394,7 @@ class Node:
         self._fast_failover.cancel()
         self.tie_breaker.stop()
         self._snapshots.cancel()
+        self._kept_log.stop()
         self.inbox.wake()
         if not self.stopped.done():
             self.stopped.set_result(None)
@@ -409,7 +408,7 @@ class Node:
         self._raft.tick(passed.ticks)
         self._requests.tick(passed.ticks)
         self._leases.tick(passed.ticks + passed.missed_ticks)
-        if self._surplus_index >= self._raft.first_index:
+        if self._kept_log.has_entries:
             self._compact_kept_log()
 
     def _pace(self) -> None:
@@ -694,13 +693,13 @@ class Node:
             term = self._raft.term_at(index)
             assert term is not None, f"applied entry {index} is not in the log"
             self._log_writer.compact(SnapshotMeta(index, term, self._raft.membership_at(index)))
-            self._surplus_index = index
+            self._kept_log.surplus_index = index
             self._compact_kept_log()
 
     def _compact_kept_log(self) -> None:
         needed = self._snapshots.oldest_index_needed(durable_index=self._durable_index)
         state_bytes = min(self.bytes_in_use, self.bytes_on_disk)
-        self._kept_log.compact(self._surplus_index, snapshot_index=needed, state_bytes=state_bytes)
+        self._kept_log.compact(snapshot_index=needed, state_bytes=state_bytes)
 
     def _check_running(self) -> None:
         if self._has_stopped:
