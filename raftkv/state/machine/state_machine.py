@@ -294,8 +294,9 @@ class StateMachine:
             except (lmdb.MapFullError, DiskFullError) as error:
                 self._make_room(error)
         self._written_last = self._store.records_written - written_before
-        self._compaction_pace.wrote(self._written_last, sum(entry.size for entry in entries))
-        self._unflushed.add(entries)
+        size_bytes = sum(entry.size for entry in entries)
+        self._compaction_pace.wrote(self._written_last, size_bytes)
+        self._unflushed.add(entries, size_bytes)
         return batches
 
     def stop_at(self, revision: int) -> None:

@@ -43,10 +43,10 @@ class Unflushed:
         if self._since is None:
             self._since = self._clock()
 
-    def add(self, entries: Sequence[Entry]) -> None:
+    def add(self, entries: Sequence[Entry], size_bytes: int) -> None:
         """Keep these log entries, which were just applied, until the next commit."""
         self.entries += entries
-        self._bytes += sum(entry.size for entry in entries)
+        self._bytes += size_bytes
 
     @property
     def is_empty(self) -> bool:

@@ -38,6 +38,7 @@ uncommitted ones.
     leases          leases and their keys        offline_summary a summary of a file that no process has open
     memory_index    the index in memory          index_move      moves it there from an older data file
     lmdb_library    LMDB's options and errors    compaction_round  the work that remains of a round
+    prefetch        asks for pages in advance    compaction_scan   finds obsolete entries in the index
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB
     history_share   estimates the share of old versions

@@ -30,6 +30,8 @@ from zlib import crc32
 
 from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round
 from raftkv.state.mvcc.compaction_scan import plan_scan, scan_some
+from raftkv.state.mvcc.environment import DATA_FILE
+from raftkv.state.mvcc.prefetch import fetch_records
 from raftkv.state.mvcc.schema import (
     KEY_BYTES_MAX,
     REVISION,
@@ -43,9 +45,13 @@ from raftkv.state.mvcc.store import Store
 
 SLICE_BYTES: Final = 1 << 20
 """A slice also ends when its values reach this size, because a single value can be as large as a request."""
-RECORD_BYTES: Final = 1024
+BYTES_PER_WEIGHT: Final = 1024
 """Values of this total size count as another record, so that the space of large values is freed sooner."""
 PARTS: Final = 3
+SWEEP_FACTOR: Final = 2
+"""A slice of the sweep deletes this many small values for each record, and then takes as long as other slices."""
+FETCHED_SLICES: Final = 8
+"""The sweep of small values fetches their pages for this many slices at a time."""
 WORK_SHARE_MIN: Final = 0.1
 """A slice counts as at least this share of a whole one, which limits the slices that a request can wait for."""
 
@@ -87,7 +93,7 @@ def compact_some(store: Store, *, records: int) -> bool:
     elif work.last_revisions:
         _prune(store, work, PARTS * records)
     else:
-        _sweep(store, work, records if work.has_large_values else PARTS * records)
+        _sweep(store, work, records if work.has_large_values else SWEEP_FACTOR * records)
     store.compaction_work += max(done, WORK_SHARE_MIN * records)
     return is_due(store)
 
@@ -130,7 +136,7 @@ def _walk(store: Store, work: Round, records: int) -> tuple[int, bool]:
             last = revision
             break
     work.add_keys(written)
-    work.weight += len(written) + size // RECORD_BYTES
+    work.weight += len(written) + size // BYTES_PER_WEIGHT
     _note_walked(store, *REVISION.unpack(last))
     return len(written), last == end
 
@@ -170,12 +176,22 @@ def _prune(store: Store, work: Round, records: int) -> None:
 
 def _sweep(store: Store, work: Round, records: int) -> None:
     """Delete the next values from the data file, and end the round after the last one."""
+    if work.fetched is not None:
+        if work.fetched <= 0:
+            work.fetched = _fetch(store, work, records if work.has_large_values else FETCHED_SLICES * records)
+        work.fetched -= records
     if values := work.take_values(records):
-        if work.has_large_values:
-            store.environment.fetch_values(value[:REVISION_BYTES] for value in values)
         store.delete_values(values)
     if work.has_values:
         return
     work.weight = 0
     if work.scan is None:
         store.round, store.swept_through = None, store.walked_through
+
+
+def _fetch(store: Store, work: Round, count: int) -> int:
+    """Ask the kernel for the pages of the next `count` values. Returns how many values there are."""
+    if revisions := [value[:REVISION_BYTES] for value in work.next_values(count)]:
+        path = store.environment.path / DATA_FILE
+        fetch_records(path, b"revisions", revisions, with_large_values=work.has_large_values)
+    return len(revisions)

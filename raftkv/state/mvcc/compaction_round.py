@@ -37,6 +37,8 @@ class Round:
 
     Attributes:
         weight: the work of the walk so far, or that of the scan since the last sweep, in records.
+        fetched: how many of the next values had their pages fetched. It is None after a walk, whose values are too far
+            apart to gain from that.
         has_large_values: whether a scan has found that the average value fills a page.
         scan: replaces the walk and the pruning; None if there is none, or if it has ended.
         last_revisions: for each key that remains to be pruned, the last of its revisions that the walk has read.
@@ -46,6 +48,7 @@ class Round:
 
     def __init__(self) -> None:
         self.weight = 0
+        self.fetched: int | None = None
         self.has_large_values = False
         self.scan: Scan | None = None
         self.last_revisions: dict[bytes, bytes] = {}
@@ -86,9 +89,13 @@ class Round:
                 groups[value[:_GROUP_BYTES]] = [value]
                 heappush(self._group_order, value[:_GROUP_BYTES])
 
-    def take_values(self, count: int) -> list[bytes]:
-        """Remove and return the `count` oldest values, or all that are left."""
+    def next_values(self, count: int) -> list[bytes]:
+        """Return the `count` oldest values, or all that are left."""
         waiting = self._next_values
         while len(waiting) < count and self._groups:
             waiting.extend(sorted(self._groups.pop(heappop(self._group_order))))
-        return [waiting.popleft() for _ in range(min(count, len(waiting)))]
+        return list(islice(waiting, count))
+
+    def take_values(self, count: int) -> list[bytes]:
+        """Remove and return the `next_values`."""
+        return [self._next_values.popleft() for _ in self.next_values(count)]

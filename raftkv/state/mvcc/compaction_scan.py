@@ -18,7 +18,7 @@ ENTRIES_PER_RECORD: Final = 8
 BYTES_PER_ENTRY: Final = 256
 """Walking over a record takes as long as scanning `ENTRIES_PER_RECORD` entries, and one more for this much value."""
 WORK_SHARE: Final = 2 / 3
-"""The scan's share of the work for a record. The sweep is the rest."""
+"""The work that the scan counts for a record. The sweep adds its own."""
 WORK_SHARE_LARGE: Final = 1 / 4
 """The same for large values, whose sweep counts as a whole record, because it reads a page for each."""
 SLICE_FACTOR_MAX: Final = 10
@@ -41,6 +41,7 @@ def plan_scan(store: Store, work: Round, start: bytes) -> None:
     entries_per_record = values["entries"] / (last - first + 1)
     if entries_per_record <= ENTRIES_PER_RECORD + value_bytes // BYTES_PER_ENTRY:
         work.scan = Scan(last, max(1.0, entries_per_record))
+        work.fetched = 0
         work.has_large_values = value_bytes >= values["psize"]
 
 

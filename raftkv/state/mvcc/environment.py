@@ -25,9 +25,8 @@ from __future__ import annotations
 
 import os
 import socket
-import struct
 import threading
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -38,7 +37,7 @@ import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
 from raftkv.state.mvcc.checking import check_and_index
-from raftkv.state.mvcc.lmdb_file import PageFile, fetch
+from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 
@@ -364,13 +363,6 @@ class Environment:
             return  # The end of the file would push its beginning out of the cache.
         with suppress(OSError), (self.path / DATA_FILE).open("rb") as file:
             fetch(file.fileno(), 0, self.committed_bytes)
-
-    def fetch_values(self, revisions: Iterable[bytes]) -> None:
-        """Fetch what LMDB reads to delete the large values with these ascending keys, all at once instead of one after
-        the other. No commit may be in progress. This is only a hint, so it reports no errors.
-        """
-        with suppress(OSError, StorageError, struct.error), PageFile(self.path / DATA_FILE) as file:
-            file.fetch_large_values(b"revisions", revisions)
 
     def copy_to(self, descriptor: int, reader: Reader) -> None:
         """Write the state that `reader` sees to a file, without free pages. Any thread may call this, even while the

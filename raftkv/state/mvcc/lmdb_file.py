@@ -25,7 +25,6 @@ from __future__ import annotations
 import os
 import struct
 from array import array
-from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import groupby, islice
@@ -49,7 +48,7 @@ _META: Final = struct.Struct(
 _MAGIC: Final = 0xBEEFC0DE
 _VERSION: Final = 1
 _META_PAGES: Final = 2
-_DEPTH_MAX: Final = 32
+DEPTH_MAX: Final = 32
 _LARGE: Final = struct.Struct(">QI")  # a large value that remains to be read: its first page, and its size
 _LARGE_AT_A_TIME: Final = 16
 _BLOCK_BYTES: Final = 128 << 10
@@ -92,16 +91,40 @@ class Meta(NamedTuple):
     transaction: int
 
 
+class Page:
+    """A branch or a leaf that was not checked. Its nodes are numbered like its `keys`."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self._pointers = _pointers(data)[0]
+        self.keys = [data[at + _NODE_BYTES : at + _NODE_BYTES + _unpack_node(data, at)[3]] for at in self._pointers]
+
+    def child(self, node: int) -> int:
+        low, middle, high, _ = _unpack_node(self._data, self._pointers[node])
+        return int(low | middle << 16 | high << 32)
+
+    def subtree(self, node: int) -> Tree:
+        return Tree(*_TREE.unpack_from(self._data, self._after_key(node)))
+
+    def large_value(self, node: int) -> int | None:
+        """Return the first page of the node's value; None if the value is in the leaf."""
+        is_large = _unpack_node(self._data, self._pointers[node])[2] == _BIG
+        return _NUMBER.unpack_from(self._data, self._after_key(node))[0] if is_large else None
+
+    def _after_key(self, node: int) -> int:
+        return self._pointers[node] + _NODE_BYTES + len(self.keys[node])
+
+
 def fetch(descriptor: int, offset: int, size: int) -> None:
     """Ask the kernel to read a part of a file into its cache."""
     if hasattr(os, "posix_fadvise"):  # macOS lacks it.
         for start in range(offset, offset + size, _BLOCK_BYTES):
-            os.posix_fadvise(descriptor, start, min(size, _BLOCK_BYTES), os.POSIX_FADV_WILLNEED)
+            os.posix_fadvise(descriptor, start, min(offset + size - start, _BLOCK_BYTES), os.POSIX_FADV_WILLNEED)
 
 
 class PageFile:
     """An LMDB file that no process writes to. Read each tree only once: a page that is read twice counts as damage.
-    `fetch_large_values` only needs that no commit is in progress.
+    `prefetch` only needs that no commit is in progress.
     """
 
     def __init__(self, path: Path) -> None:
@@ -207,7 +230,7 @@ class PageFile:
         if tree.root == _NO_PAGE:
             walk.finish()
             return
-        if not 0 < tree.depth <= _DEPTH_MAX:
+        if not 0 < tree.depth <= DEPTH_MAX:
             raise self.damaged(f"a tree is {tree.depth} deep")
         try:
             yield from walk.records()
@@ -231,34 +254,16 @@ class PageFile:
             current = block
             yield place
 
-    def fetch_large_values(self, name: bytes, keys: Iterable[bytes]) -> None:
-        """Ask the kernel for the first page of each large value with one of these ascending keys in a named database.
+    def fetch_pages(self, numbers: Iterable[int]) -> None:
+        """Ask the kernel for these pages, with one request for each run of neighbours."""
+        ascending = sorted(number for number in numbers if number <= self.meta.last_page)
+        for _, numbered in groupby(enumerate(ascending), lambda pair: pair[1] - pair[0]):
+            run = list(numbered)
+            fetch(self._descriptor, run[0][1] * self._page_bytes, len(run) * self._page_bytes)
 
-        This is only a hint, so it checks nothing. A damaged file can raise CorruptionError or struct.error.
-        """
-        for data, offset in self._find(self.meta.main.root, self.meta.main.depth, [name]):
-            tree = Tree(*_TREE.unpack_from(data, offset))
-            for leaf, at in self._find(tree.root, tree.depth, keys, _BIG):
-                fetch(self._descriptor, _NUMBER.unpack_from(leaf, at)[0] % 2**40 * self._page_bytes, self._page_bytes)
-
-    def _find(
-        self, number: int, depth: int, keys: Iterable[bytes], flags: int = _SUBTREE
-    ) -> Iterator[tuple[bytes, int]]:
-        """Yield the leaf and the position of the data for each of the keys whose node has these flags."""
-        if not (0 < depth <= _DEPTH_MAX and number <= self.meta.last_page):
-            return
-        data = self._read(number * self._page_bytes, self._page_bytes)
-        pointers = _pointers(data)[0]
-
-        def key_at(offset: int) -> bytes:
-            return data[offset + _NODE_BYTES : offset + _NODE_BYTES + _unpack_node(data, offset)[3]]
-
-        for offset, some in groupby(keys, lambda key: pointers[bisect_right(pointers, key, 1, key=key_at) - 1]):
-            size_low, size_high, found, key_bytes = _unpack_node(data, offset)
-            if depth > 1:
-                yield from self._find(size_low | size_high << 16 | found << 32, depth - 1, some, flags)
-            elif found == flags and key_at(offset) in some:
-                yield data, offset + _NODE_BYTES + key_bytes
+    def unchecked_page(self, number: int) -> Page:
+        """Raises: CorruptionError, StorageError, struct.error."""
+        return Page(self._read(min(number, self.meta.last_page) * self._page_bytes, self._page_bytes))
 
     def _fetch(self, block: int) -> None:
         if block * _BLOCK_BYTES < self.used_bytes:  # A damaged page can name a block beyond the end.

@@ -125,7 +125,7 @@ def test_removed_revisions_count_towards_the_next_commit(tmp_path: Path) -> None
     while not machine.commit_due():
         assert machine.compact_some()
 
-    assert 700 < machine.operation_counts.compacted < 1_000
+    assert 600 < machine.operation_counts.compacted < 1_000
     machine.close()
 
 

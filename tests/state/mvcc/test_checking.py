@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import struct
 from collections.abc import Callable
@@ -101,21 +100,6 @@ def test_the_check_visits_every_entry_of_every_tree(tmp_path: Path) -> None:
             database = environment.open_db(name, create=False)
             with environment.begin() as txn, txn.cursor(database) as cursor:
                 assert sorted(pair for leaf in file.leaves(tree) for pair in leaf) == list(cursor), name
-
-
-def test_the_first_pages_of_the_named_large_values_are_fetched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    keys = [b"%05d" % number for number in range(3000)]
-    with lmdb.open(str(tmp_path), max_dbs=2, map_size=1 << 26) as environment, environment.begin(write=True) as txn:
-        values = environment.open_db(b"values", txn=txn)
-        for number, key in enumerate(keys):
-            txn.put(key, key * (1 if number % 2 else 1000), db=values)
-    data, fetched = (tmp_path / DATA_FILE).read_bytes(), []
-    monkeypatch.setattr(os, "posix_fadvise", lambda _, offset, *__: fetched.append(data[offset + 16 : offset + 21]))
-
-    with PageFile(tmp_path / DATA_FILE) as file:
-        file.fetch_large_values(b"values", sorted([*keys[::7], b"0", b"00002 is missing", b"z"]))
-
-    assert fetched == keys[::14]
 
 
 def test_a_flipped_bit_in_a_database_page_is_detected_or_harmless(tmp_path: Path) -> None:
