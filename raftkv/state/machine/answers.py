@@ -40,15 +40,10 @@ nodes.
 
 @immutable
 class AppliedBatch:
-    """The responses to the commands of one batch, in the same order.
-
-    `physical_revision` is the highest revision of a compaction with the option `physical`, or 0. The client of that
-    compaction gets its response when `StateMachine.removed_revision` has reached this revision.
-    """
+    """The responses to the commands of one batch, in the same order."""
 
     sequence: int
     answers: Sequence[Answer]
-    physical_revision: int = 0
 
 
 def apply_command(

@@ -97,7 +97,7 @@ class Application:
             return AppliedBatch(sequence, PutResponses(revisions)) if is_wanted else None
         allowances: Allowances | None = None
         answers: list[Answer] = []
-        physical_revision = operations_done = 0
+        operations_done = 0
         for command, caller in zip(commands, _callers_of(batch), strict=False):
             if command.HasField("put") and (revision := self._apply_plain_put(store, command, caller)):
                 if is_wanted:
@@ -112,9 +112,7 @@ class Application:
                 yield
             if is_wanted:
                 answers.append(_need(answer))
-                if isinstance(answer, rpc_pb2.CompactionResponse) and command.compaction.physical:
-                    physical_revision = max(physical_revision, command.compaction.revision)
-        return AppliedBatch(sequence, answers, physical_revision) if is_wanted else None
+        return AppliedBatch(sequence, answers) if is_wanted else None
 
     def _apply_plain_put(self, store: Store, command: store_pb2.Command, caller: Caller) -> int:
         """Apply a plain put that certainly succeeds, and return its revision. Returns 0 for any other put, which is
