@@ -290,7 +290,7 @@ class ApplyQueue:
             if self._held:
                 self._post(ApplierIdle(self._wake))
             self._is_idle = True
-            self._machine.compact_some()
+            self._machine.compact_when_idle()
             return True
         self.resume()
         self._is_idle = False

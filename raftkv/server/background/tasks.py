@@ -68,6 +68,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "users", services.gate.keep_users_fresh()
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
+    machine.has_spare_space = lambda: 2 * machine.bytes_in_use < min(config.quota_backend_bytes, _room_bytes(parts))
     for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use, room=partial(_room_bytes, parts)):
         compaction = AutoCompaction(
             node, plan, revisions=lambda: (machine.revision, machine.compact_revision), clock=time.monotonic

@@ -10,6 +10,9 @@ schedule, plus the slices that the latest job has made due. A million compacted 
 million new ones are written. A fixed share of the thread's time would not always be enough, because the cost of puts
 and removals depends on the host and the data.
 
+While the thread is *busy* with many writes, a small round may wait for further compactions, because a large one changes
+fewer pages for each record.
+
 The schedule counts records and never measures time, so the same jobs always lead to the same schedule.
 """
 
@@ -33,6 +36,12 @@ of the time of a short read.
 OWED_SLICES_MAX = 10
 """If more slices than this are overdue, the apply thread removes several before its next job."""
 
+BUSY_RECORDS = 8
+"""The thread is busy while its jobs write more than this number of records on average. A pause counts as a job."""
+
+BUSY_JOBS_MAX = 200
+"""After this many jobs without writes, the thread is no longer busy. An idle thread needs less than a second."""
+
 QUIET_S = 0.02
 """After this time without a job, the apply thread removes additional slices. Under full load, it is never idle for this
 long.
@@ -48,10 +57,16 @@ class CompactionPace:
     def __init__(self, slice_records: int) -> None:
         self._slice_records = slice_records
         self._owed = 0.0
+        self._busy_jobs = 0.0
+
+    @property
+    def is_busy(self) -> bool:
+        return self._busy_jobs > 0
 
     def wrote(self, records: int, size_bytes: int = 0) -> None:
         """Add the removal work that is due for `records` new records of this total size."""
         self._owed += RECORDS_PER_RECORD * (records + size_bytes // RECORD_BYTES)
+        self._busy_jobs = min(BUSY_JOBS_MAX, self._busy_jobs + records / BUSY_RECORDS)
 
     def looked_at(self, records: float) -> None:
         """Count this number of compacted records as checked, so that they are no longer overdue."""
@@ -65,6 +80,7 @@ class CompactionPace:
             is_compacted: whether there are compacted records. If not, nothing is overdue: the history may grow.
         """
         self._owed += RECORDS_PER_JOB
+        self._busy_jobs = max(0.0, self._busy_jobs - 1)
         has_more = is_compacted
         while has_more and self._owed >= self._slice_records:
             has_more = remove_slice()

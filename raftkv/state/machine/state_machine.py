@@ -91,6 +91,8 @@ class StateMachine:
         self._use = Use(0, 0, 0)
         self._unflushed = Unflushed(limits, clock)
         self._compaction_pace = CompactionPace(limits.compact_records)
+        self._small_round = (0, 0), False
+        """The last result of `compaction.gains_from_waiting`, after the swept and removable revisions that it is for."""
         self._written_last = 0
         """Number of records that were written to the database in the last call of `apply`."""
         self._application = Application(self._store, note_change=self._unflushed.note_change)
@@ -106,6 +108,8 @@ class StateMachine:
         """
         self.on_memory_index: Callable[[], None] = lambda: None
         """Called when the data file loses its index, or is replaced by one without. Older releases cannot open it then."""
+        self.has_spare_space: Callable[[], bool] = lambda: False
+        """Whether the database is so far below its quota and the size of its disk that compacted records may wait."""
 
     @staticmethod
     def open(
@@ -534,8 +538,28 @@ class StateMachine:
         (`compaction_pace`). Returns whether work remains that the thread can do when it is idle.
         """
         self._do_deferred()
-        has_more = self._compaction_pace.before_job(self._compact_slice, is_compacted=self.compact_due())
-        return has_more or self._has_deferred
+        is_due = self.compact_due()
+        has_more = self._compaction_pace.before_job(self._paced_slice, is_compacted=is_due and not self._round_waits())
+        return has_more or (is_due and self.compact_due()) or self._has_deferred
+
+    def compact_when_idle(self) -> None:
+        """Like `compact_some`, unless the next round waits, because this is only a short pause between many writes."""
+        if self._has_deferred or not (self.compact_due() and self._round_waits()):
+            self.compact_some()
+
+    def _paced_slice(self) -> bool:
+        return self._compact_slice() and not self._round_waits()
+
+    def _round_waits(self) -> bool:
+        """Return whether the round that is due should wait for further compactions (`compaction_pace`)."""
+        store = self._store
+        may_wait = store.round is None and store.has_memory_index and self._compaction_pace.is_busy
+        if not (may_wait and self.has_spare_space()):
+            return False
+        if self._small_round[0] != (span := (store.swept_revision, store.removable_revision)):
+            with lmdb_errors("compact"):
+                self._small_round = span, compaction.gains_from_waiting(store)
+        return self._small_round[1]
 
     def _compact_slice(self) -> bool:
         if not self.compact_due():

@@ -28,8 +28,8 @@ from itertools import chain
 from typing import Final
 from zlib import crc32
 
-from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round
-from raftkv.state.mvcc.compaction_scan import plan_scan, scan_some
+from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, WALK_WEIGHT, Round
+from raftkv.state.mvcc.compaction_scan import extent_from, plan_scan, scan_some
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.prefetch import fetch_records
 from raftkv.state.mvcc.schema import (
@@ -54,6 +54,8 @@ FETCHED_SLICES: Final = 8
 """The sweep of small values fetches their pages for this many slices at a time."""
 WORK_SHARE_MIN: Final = 0.1
 """A slice counts as at least this share of a whole one, which limits the slices that a request can wait for."""
+DENSE_SHARE: Final = 1 / 3
+"""From this share of all records on, a round deletes several small values from most of the pages that it changes."""
 
 _pack_obsolete = OBSOLETE.pack
 
@@ -61,6 +63,16 @@ _pack_obsolete = OBSOLETE.pack
 def is_due(store: Store) -> bool:
     """Return whether there are compacted records that can be removed now."""
     return store.round is not None or store.removable_revision > max(0, store.swept_revision)
+
+
+def gains_from_waiting(store: Store) -> bool:
+    """Return whether the next round would cost much less for each record after further compactions.
+
+    The sweep rewrites a whole page, however few of its values it deletes. Large values have pages of their own.
+    """
+    store.begin()
+    due = extent_from(store, _start_of_walk(store))
+    return due is not None and not due.has_large_values and due.records < DENSE_SHARE * due.entries <= ROUND_RECORDS
 
 
 def compact_some(store: Store, *, records: int) -> bool:
@@ -136,7 +148,7 @@ def _walk(store: Store, work: Round, records: int) -> tuple[int, bool]:
             last = revision
             break
     work.add_keys(written)
-    work.weight += len(written) + size // BYTES_PER_WEIGHT
+    work.weight += WALK_WEIGHT * (len(written) + size // BYTES_PER_WEIGHT)
     _note_walked(store, *REVISION.unpack(last))
     return len(written), last == end
 

@@ -15,8 +15,10 @@ from typing import Final
 
 OBSOLETE: Final = struct.Struct(">16sI")
 """A value to delete: its key in the database `revisions`, and the hash of its former index entry."""
-ROUND_RECORDS: Final = 500_000
-"""A round collects at most about this many records, which limits its memory to about 100 MB."""
+ROUND_RECORDS: Final = 1_500_000
+"""A round collects at most about this many values, which limits its memory to about 100 MB."""
+WALK_WEIGHT: Final = 3
+"""A record of the walk counts as this many values, because its key is kept, too."""
 RUN_KEYS: Final = 8192
 """Number of keys that are sorted at a time, which takes 3 ms."""
 _GROUP_BYTES: Final = 7
@@ -36,7 +38,7 @@ class Round:
     """Keys are added until the walk ends, and then taken. Values are added until all keys are done, and then taken.
 
     Attributes:
-        weight: the work of the walk so far, or that of the scan since the last sweep, in records.
+        weight: the work of the walk so far, or that of the scan since the last sweep (`ROUND_RECORDS`).
         fetched: how many of the next values had their pages fetched. It is None after a walk, whose values are too far
             apart to gain from that.
         has_large_values: whether a scan has found that the average value fills a page.

@@ -6,9 +6,13 @@ values, which might have to come from the disk.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from itertools import islice, pairwise, repeat
+from statistics import median_low
 from typing import Final
 from zlib import crc32
+
+import lmdb
 
 from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round, Scan
 from raftkv.state.mvcc.schema import REVISION, TOMBSTONE, VERSION_COUNT
@@ -23,26 +27,59 @@ WORK_SHARE_LARGE: Final = 1 / 4
 """The same for large values, whose sweep counts as a whole record, because it reads a page for each."""
 SLICE_FACTOR_MAX: Final = 10
 """A slice has at most this many entries for each record, because all of them might be obsolete."""
+SAMPLES: Final = 16
+"""Number of revisions whose changes are counted, to estimate the records of a round. Their median counts,
+because a single huge revision must not stand for all the others.
+"""
 
 _pack_obsolete = OBSOLETE.pack
 
 
+@dataclass(frozen=True, slots=True)
+class Extent:
+    """The `records` (an estimate) in the revisions `first` to `last`, among all `entries` of the database."""
+
+    first: int
+    last: int
+    records: int
+    entries: int
+    value_bytes: int
+    has_large_values: bool
+    """Whether the average value fills a page."""
+
+
+def extent_from(store: Store, start: bytes) -> Extent | None:
+    """Describe the records that compaction may remove from `start` on. Returns None if there are none."""
+    cursor, last = store.revisions_cursor, store.removable_revision
+    if not cursor.set_range(start) or (first := REVISION.unpack(cursor.key())[0]) > last:
+        return None
+    revisions = last - first + 1
+    samples = range(first, last + 1, -(-revisions // SAMPLES))
+    changes = median_low(_changes_of(cursor, main) for main in samples)
+    stat = store.txn.stat(store.environment.revisions)
+    entries = stat["entries"]
+    value_bytes = stat["psize"] * (stat["leaf_pages"] + stat["overflow_pages"]) // entries
+    return Extent(first, last, min(entries, revisions * changes), entries, value_bytes, value_bytes >= stat["psize"])
+
+
+def _changes_of(cursor: lmdb.Cursor[bytes], main: int) -> int:
+    """Return the number of changes in a revision, of which a transaction or a deletion can make many. At least 1."""
+    is_there = cursor.prev() if cursor.set_range(REVISION.pack(main + 1, 0)) else cursor.last()
+    found, sub = REVISION.unpack(cursor.key()) if is_there else (main, 0)
+    return int(sub) + 1 if found == main else 1
+
+
 def plan_scan(store: Store, work: Round, start: bytes) -> None:
     """Give a new round a scan for the records from `start` on, unless a walk is faster, or there are long keys."""
-    cursor, long = store.revisions_cursor, store.long_keys
-    if not cursor.set_range(start) or (long is not None and long.index.cursor.first()):
+    due, long = extent_from(store, start), store.long_keys
+    if due is None or (long is not None and long.index.cursor.first()):
         return
-    first = REVISION.unpack(cursor.key())[0]
-    last = min(store.removable_revision, first + ROUND_RECORDS - 1)
-    if last < first:
-        return
-    values = store.txn.stat(store.environment.revisions)
-    value_bytes = values["psize"] * (values["leaf_pages"] + values["overflow_pages"]) // values["entries"]
-    entries_per_record = values["entries"] / (last - first + 1)
-    if entries_per_record <= ENTRIES_PER_RECORD + value_bytes // BYTES_PER_ENTRY:
-        work.scan = Scan(last, max(1.0, entries_per_record))
+    share = min(1.0, ROUND_RECORDS / due.records)
+    entries_per_record = due.entries / (share * due.records)
+    if entries_per_record <= ENTRIES_PER_RECORD + due.value_bytes // BYTES_PER_ENTRY:
+        work.scan = Scan(due.first + int(share * (due.last - due.first)), entries_per_record)
         work.fetched = 0
-        work.has_large_values = value_bytes >= values["psize"]
+        work.has_large_values = due.has_large_values
 
 
 def scan_some(store: Store, work: Round, records: int) -> float:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.state.machine import StateMachine
-from raftkv.state.machine.compaction_pace import OWED_SLICES_MAX
+from raftkv.state.machine.compaction_pace import BUSY_JOBS_MAX, OWED_SLICES_MAX
 from raftkv.state.mvcc import compaction, compaction_scan, store
 from tests.state.machine.support import apply, batch, compact, delete, open_machine, put
 
@@ -72,6 +72,70 @@ def test_compaction_keeps_up_with_large_values(
         write(machine, 10)
 
     assert machine.revision - machine.compact_revision < 2_000
+    machine.close()
+
+
+def busy_machine(directory: Path, *, value: bytes = b"v", has_spare_space: bool = True) -> StateMachine:
+    """A store of 3,000 keys that was just written at a high rate. 200 compacted records are due for removal."""
+    machine = open_machine(directory, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=1)
+    machine.has_spare_space = lambda: has_spare_space
+    apply(machine, *(put(b"old%d" % number, value) for number in range(3_000)))
+    compact_now(machine)
+    while machine.compact_some():
+        pass
+    write(machine, 200)
+    compact_now(machine)
+    return machine
+
+
+def test_under_many_writes_a_small_round_waits_until_it_covers_a_third_of_the_records(tmp_path: Path) -> None:
+    machine = busy_machine(tmp_path)
+    before = machine.revision
+
+    while not machine.operation_counts.compacted:
+        write(machine, 100)
+        machine.compact_when_idle()
+        compact_now(machine)
+
+    assert 1_300 < machine.revision - before < 3_000
+    machine.close()
+
+
+def test_a_waiting_round_begins_soon_after_the_writes_end(tmp_path: Path) -> None:
+    machine = busy_machine(tmp_path)
+    pauses = 0
+
+    while machine.compact_before_job():
+        machine.compact_when_idle()
+        pauses += 1
+
+    assert machine.removed_revision == machine.compact_revision
+    assert BUSY_JOBS_MAX / 2 < pauses < 2 * BUSY_JOBS_MAX
+    machine.close()
+
+
+def test_a_physical_compaction_does_not_wait_for_a_larger_round(tmp_path: Path) -> None:
+    machine = busy_machine(tmp_path)
+
+    for _ in range(200 // SLICE + 2):
+        machine.compact_some()
+
+    assert machine.removed_revision == machine.compact_revision
+    machine.close()
+
+
+@pytest.mark.parametrize(
+    ("value", "has_spare_space"), [(b"v", False), (bytes(5_000), True)], ids=["little space", "large values"]
+)
+def test_a_round_does_not_wait_if_space_is_short_or_nothing_is_gained(
+    tmp_path: Path, value: bytes, has_spare_space: bool
+) -> None:
+    machine = busy_machine(tmp_path, value=value, has_spare_space=has_spare_space)
+
+    for _ in range(30):
+        write(machine, 20)
+
+    assert machine.removed_revision == machine.compact_revision
     machine.close()
 
 

@@ -279,6 +279,24 @@ def test_the_work_of_a_compaction_depends_on_the_writes_since_the_last_one(
     store.close()
 
 
+@pytest.mark.parametrize("changes", [1, 100, 5_000])
+def test_a_round_with_most_records_scans_the_index_however_few_revisions_they_have(
+    tmp_path: Path, changes: int
+) -> None:
+    """A walk would read each value, possibly from the disk."""
+    store = Store(tmp_path, map_bytes=MAP_BYTES)
+    store.move_index(records=1)
+    for start in range(0, 5_000, changes):
+        store.put_all([(b"k%d" % number, b"v", 0) for number in range(start, start + changes)])
+        store.end_write()
+    compact(store, store.revision)
+
+    compact_some(store, records=10)
+
+    assert store.round.scan.entries_per_record == 1
+    store.close()
+
+
 def test_a_compaction_slice_is_shorter_if_values_are_large(tmp_path: Path) -> None:
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     for _ in range(10):
