@@ -68,7 +68,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "users", services.gate.keep_users_fresh()
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
-    machine.has_spare_space = lambda: 2 * machine.bytes_in_use < min(config.quota_backend_bytes, _room_bytes(parts))
+    machine.has_spare_space = partial(_has_spare_space, parts)
     for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use, room=partial(_room_bytes, parts)):
         compaction = AutoCompaction(
             node, plan, revisions=lambda: (machine.revision, machine.compact_revision), clock=time.monotonic
@@ -82,6 +82,12 @@ def _room_bytes(parts: Parts) -> float:
     if not free_bytes:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
         return inf
     return parts.machine.bytes_on_disk + max(0, free_bytes - parts.config.watchdog_disk_free_bytes)
+
+
+def _has_spare_space(parts: Parts) -> bool:
+    """Whether the database could double within its quota and its disk."""
+    limit_bytes = min(parts.config.quota_backend_bytes, _room_bytes(parts))
+    return bool(parts.space.free_bytes) and 2 * parts.machine.bytes_in_use < limit_bytes
 
 
 def _all_connected(parts: Parts) -> bool:

@@ -91,8 +91,9 @@ class StateMachine:
         self._use = Use(0, 0, 0)
         self._unflushed = Unflushed(limits, clock)
         self._compaction_pace = CompactionPace(limits.compact_records)
-        self._small_round = (0, 0), False
-        """The last result of `compaction.gains_from_waiting`, after the swept and removable revisions that it is for."""
+        self._round_after: int | None = None
+        self._round_begins_at = 0
+        """The round of compaction after the swept revision `_round_after` may wait until this `records_written`."""
         self._written_last = 0
         """Number of records that were written to the database in the last call of `apply`."""
         self._application = Application(self._store, note_change=self._unflushed.note_change)
@@ -553,13 +554,15 @@ class StateMachine:
     def _round_waits(self) -> bool:
         """Return whether the round that is due should wait for further compactions (`compaction_pace`)."""
         store = self._store
-        may_wait = store.round is None and store.has_memory_index and self._compaction_pace.is_busy
-        if not (may_wait and self.has_spare_space()):
+        if store.round is not None or not store.has_memory_index or store.swept_revision < store.physical_revision:
             return False
-        if self._small_round[0] != (span := (store.swept_revision, store.removable_revision)):
+        if not (self._compaction_pace.is_busy and self.has_spare_space()):
+            return False
+        if self._round_after != store.swept_revision:
+            self._round_after = store.swept_revision
             with lmdb_errors("compact"):
-                self._small_round = span, compaction.gains_from_waiting(store)
-        return self._small_round[1]
+                self._round_begins_at = store.records_written + compaction.records_to_wait(store)
+        return store.records_written < self._round_begins_at
 
     def _compact_slice(self) -> bool:
         if not self.compact_due():

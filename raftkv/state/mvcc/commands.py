@@ -535,6 +535,8 @@ def compact(store: Store, request: rpc_pb2.CompactionRequest, *, wanted: bool) -
     if request.revision > store.revision:
         raise FutureRevision(FUTURE_REVISION)
     store.compact_to(request.revision)
+    if request.physical:
+        store.physical_revision = request.revision
     if not wanted:
         return None
     response = rpc_pb2.CompactionResponse()

@@ -54,8 +54,8 @@ FETCHED_SLICES: Final = 8
 """The sweep of small values fetches their pages for this many slices at a time."""
 WORK_SHARE_MIN: Final = 0.1
 """A slice counts as at least this share of a whole one, which limits the slices that a request can wait for."""
-DENSE_SHARE: Final = 1 / 3
-"""From this share of all records on, a round deletes several small values from most of the pages that it changes."""
+DENSE_FACTOR: Final = 2 / 3
+"""With this many records for each other one, a round deletes several small values from most pages that it changes."""
 
 _pack_obsolete = OBSOLETE.pack
 
@@ -65,14 +65,17 @@ def is_due(store: Store) -> bool:
     return store.round is not None or store.removable_revision > max(0, store.swept_revision)
 
 
-def gains_from_waiting(store: Store) -> bool:
-    """Return whether the next round would cost much less for each record after further compactions.
+def records_to_wait(store: Store) -> int:
+    """Return the number of further writes after whose compaction the next round would cost much less for each record.
 
     The sweep rewrites a whole page, however few of its values it deletes. Large values have pages of their own.
     """
     store.begin()
     due = extent_from(store, _start_of_walk(store))
-    return due is not None and not due.has_large_values and due.records < DENSE_SHARE * due.entries <= ROUND_RECORDS
+    if due is None or due.has_large_values:
+        return 0
+    dense = int(DENSE_FACTOR * (due.entries - due.records))
+    return max(0, dense - due.records) if dense <= ROUND_RECORDS else 0
 
 
 def compact_some(store: Store, *, records: int) -> bool:

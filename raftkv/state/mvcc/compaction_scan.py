@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import islice, pairwise, repeat
-from statistics import median_low
+from statistics import fmean
 from typing import Final
 from zlib import crc32
 
@@ -28,8 +28,8 @@ WORK_SHARE_LARGE: Final = 1 / 4
 SLICE_FACTOR_MAX: Final = 10
 """A slice has at most this many entries for each record, because all of them might be obsolete."""
 SAMPLES: Final = 16
-"""Number of revisions whose changes are counted, to estimate the records of a round. Their median counts,
-because a single huge revision must not stand for all the others.
+"""Number of revisions whose changes are counted, to estimate the records of a round. The largest is left out,
+because a single huge revision must not stand for many others.
 """
 
 _pack_obsolete = OBSOLETE.pack
@@ -55,11 +55,12 @@ def extent_from(store: Store, start: bytes) -> Extent | None:
         return None
     revisions = last - first + 1
     samples = range(first, last + 1, -(-revisions // SAMPLES))
-    changes = median_low(_changes_of(cursor, main) for main in samples)
+    counts = sorted(_changes_of(cursor, main) for main in samples)
+    records = round(revisions * fmean(counts[:-1] or counts))
     stat = store.txn.stat(store.environment.revisions)
     entries = stat["entries"]
     value_bytes = stat["psize"] * (stat["leaf_pages"] + stat["overflow_pages"]) // entries
-    return Extent(first, last, min(entries, revisions * changes), entries, value_bytes, value_bytes >= stat["psize"])
+    return Extent(first, last, min(entries, records), entries, value_bytes, value_bytes >= stat["psize"])
 
 
 def _changes_of(cursor: lmdb.Cursor[bytes], main: int) -> int:

@@ -120,6 +120,8 @@ class Store:
         """Compaction might have removed records up to this revision and change number (main, sub)."""
         self.walked_through = self.swept_through = (0, 0)
         """Positions that the walk and the last complete round of compaction have reached."""
+        self.physical_revision = 0
+        """Revision of the last compaction with the option `physical` since this node started."""
         self.round: Round | None = None
         """The round of compaction that is in progress."""
         self.kept_at = 0

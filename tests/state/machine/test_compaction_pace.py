@@ -88,7 +88,7 @@ def busy_machine(directory: Path, *, value: bytes = b"v", has_spare_space: bool 
     return machine
 
 
-def test_under_many_writes_a_small_round_waits_until_it_covers_a_third_of_the_records(tmp_path: Path) -> None:
+def test_under_many_writes_a_small_round_waits_until_it_covers_two_fifths_of_the_records(tmp_path: Path) -> None:
     machine = busy_machine(tmp_path)
     before = machine.revision
 
@@ -97,7 +97,7 @@ def test_under_many_writes_a_small_round_waits_until_it_covers_a_third_of_the_re
         machine.compact_when_idle()
         compact_now(machine)
 
-    assert 1_300 < machine.revision - before < 3_000
+    assert 1_800 < machine.revision - before < 3_500
     machine.close()
 
 
@@ -114,11 +114,23 @@ def test_a_waiting_round_begins_soon_after_the_writes_end(tmp_path: Path) -> Non
     machine.close()
 
 
-def test_a_physical_compaction_does_not_wait_for_a_larger_round(tmp_path: Path) -> None:
+def test_a_round_stops_waiting_even_if_no_further_compaction_comes(tmp_path: Path) -> None:
     machine = busy_machine(tmp_path)
 
-    for _ in range(200 // SLICE + 2):
-        machine.compact_some()
+    for _ in range(30):
+        write(machine, 100)
+
+    assert machine.removed_revision == machine.compact_revision
+    machine.close()
+
+
+def test_a_physical_compaction_ends_the_wait_on_every_member_that_applies_it(tmp_path: Path) -> None:
+    machine = busy_machine(tmp_path)
+    write(machine, 20)
+    apply(machine, compact(machine.revision, physical=True))
+
+    for _ in range(30):
+        write(machine, 20)
 
     assert machine.removed_revision == machine.compact_revision
     machine.close()
