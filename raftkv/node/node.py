@@ -322,7 +322,10 @@ class Node:
 
     async def compacted(self, *, timeout_s: float) -> None:
         """Wait until all records that were compacted before this call have been removed from this node's disk."""
-        while await self.read_local(lambda machine: machine.compact_some(), timeout_s=timeout_s):
+        goal = await self.read_local(lambda machine: machine.compact_revision, timeout_s=timeout_s)
+        while await self.read_local(
+            lambda one: one.removed_revision < goal and one.compact_some(), timeout_s=timeout_s
+        ):
             pass
 
     @property

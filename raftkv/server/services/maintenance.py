@@ -137,6 +137,7 @@ class MaintenanceService:
         return rpc_pb2.DefragmentResponse()
 
     async def _defragment(self) -> None:
+        await self._node.compacted(timeout_s=DEFRAGMENT_S)  # The copy would keep what is not removed yet.
         await hand_over(self._node, timeout_s=HAND_OVER_S)
         await self._node.read_local(lambda machine: _defragment(machine, self._directory), timeout_s=DEFRAGMENT_S)
 

@@ -271,6 +271,20 @@ def test_clients_that_abandon_a_snapshot_block_no_other_client(servers: Servers)
 # Defragment
 
 
+def test_defragmenting_first_removes_the_history_that_is_compacted(servers: Servers) -> None:
+    api = Api(servers.start().ready().endpoint)
+    put = rpc_pb2.PutRequest
+    puts = [rpc_pb2.RequestOp(request_put=put(key=b"k%d" % number, value=bytes(500))) for number in range(100)]
+    for _ in range(200):
+        api.kv(rpc_pb2.TxnRequest(success=puts))
+    api.kv(rpc_pb2.CompactionRequest(revision=api.put(b"last", b"v").header.revision))
+
+    api.call(MAINTENANCE, "Defragment", rpc_pb2.DefragmentRequest(), timeout_s=60)
+
+    assert api.call(MAINTENANCE, "Status", rpc_pb2.StatusRequest()).dbSize < 3 * MEBIBYTE
+    api.close()
+
+
 def test_defragmenting_frees_space_and_loses_no_data(nodes: dict[str, Api], cluster: LocalCluster) -> None:
     writer = nodes["n1"]
     for number in range(60):
