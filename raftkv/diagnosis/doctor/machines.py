@@ -87,6 +87,11 @@ def quantile_s(counts: Sequence[int], share: float) -> float:
     return float(BOUNDS_S[-1])
 
 
+def _is_compacted(report: NodeReport) -> bool:
+    """Whether all history is compacted, so that another compaction would be refused."""
+    return report.load.compact_revision >= report.header.revision
+
+
 def _space(report: NodeReport) -> Iterator[Finding]:
     storage = report.storage
     if storage.quota_bytes and storage.database_bytes_in_use > QUOTA_FULL * storage.quota_bytes:
@@ -94,7 +99,9 @@ def _space(report: NodeReport) -> Iterator[Finding]:
             check="space",
             what=f"the database of {report.name} uses {storage.database_bytes_in_use / storage.quota_bytes:.0%} of its quota",
             why="when the quota is exceeded, all members refuse puts",
-            mend=f"raftkv compaction {report.header.revision}; --limit-history compacts automatically",
+            mend="delete keys that are not needed, or raise --quota-backend-bytes"
+            if _is_compacted(report)
+            else f"raftkv compaction {report.header.revision}; --limit-history compacts automatically",
         )
     wanted = min(FREE_BYTES_MIN, FREE_SHARE_MIN * storage.total_bytes)
     if storage.total_bytes and storage.free_bytes < wanted:
@@ -119,7 +126,7 @@ def _set_aside(report: NodeReport) -> Iterator[Finding]:
 def _history(report: NodeReport) -> Iterator[Finding]:
     storage = report.storage
     is_small = storage.database_bytes_in_use < min(HISTORY_BYTES_MIN, storage.quota_bytes / 20 or HISTORY_BYTES_MIN)
-    if report.settings.compacts or is_small or storage.history_share < HISTORY_SHARE_MAX:
+    if report.settings.compacts or is_small or _is_compacted(report) or storage.history_share < HISTORY_SHARE_MAX:
         return
     yield Finding(
         check="history",

@@ -372,6 +372,17 @@ def test_the_99th_percentile_of_latencies_is_computed_from_histograms() -> None:
     assert quantile_s([10, 0, 0, 0, 0, 0, 0, 0, 0, 2], 0.99) == 0.0
 
 
+def test_no_compaction_is_recommended_if_all_history_is_compacted() -> None:
+    reports = healthy()
+    every("storage", history_share=0.97, database_bytes_in_use=300 << 20, quota_bytes=310 << 20)(reports)
+    every("settings", compacts=False)(reports)
+    every("load", compact_revision=reports["n1"].header.revision)(reports)
+
+    (mend,) = {finding.mend for finding in examine(cluster_of(reports))}
+
+    assert mend == "delete keys that are not needed, or raise --quota-backend-bytes"
+
+
 def test_history_that_is_compacted_or_small_is_no_finding() -> None:
     for compacts, size in ((True, 300 << 20), (False, 1 << 20)):
         reports = healthy()
