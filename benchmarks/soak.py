@@ -126,10 +126,10 @@ def main(
     size_gb: float,
     **options: Any,
 ) -> Result:
-    """Put a load on three nodes for a long time, with compactions and a quiet client beside it. The table describes the
-    second half of that time.
+    """Put a load on three nodes for a long time, while the history is compacted and a quiet client makes a put and a get
+    every 50 ms. The table describes the second half of that time.
 
-    The default is the load put without trials. --against without --operation and --trial measures all loads except
+    Without options, it runs --operation put. --against without --operation and --trial measures all loads except
     mixed, each with all trials, which takes two hours. etcd is the first program of that name on the PATH.
 
     The exit status is 1 if raftkv's memory, files or latency grow during a load, or if there is an election, an error, a
