@@ -72,8 +72,8 @@ class CompactionPace:
         """Count this number of compacted records as checked, so that they are no longer overdue."""
         self._owed = max(0.0, self._owed - records)
 
-    def before_job(self, remove_slice: Callable[[], bool], *, is_compacted: bool) -> bool:
-        """Remove the compacted records that are overdue. Returns whether more remain.
+    def before_job(self, remove_slice: Callable[[], bool], *, is_compacted: bool) -> None:
+        """Remove the compacted records that are overdue.
 
         Args:
             remove_slice: removes one slice, and returns whether there are more.
@@ -88,4 +88,3 @@ class CompactionPace:
                 break
         if not has_more:
             self._owed = 0.0
-        return has_more

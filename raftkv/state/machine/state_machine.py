@@ -539,17 +539,19 @@ class StateMachine:
         (`compaction_pace`). Returns whether work remains that the thread can do when it is idle.
         """
         self._do_deferred()
-        is_due = self.compact_due()
-        has_more = self._compaction_pace.before_job(self._paced_slice, is_compacted=is_due and not self._round_waits())
-        return has_more or (is_due and self.compact_due()) or self._has_deferred
+        self._compaction_pace.before_job(self._paced_slice, is_compacted=self._should_compact())
+        return self.compact_due() or self._has_deferred
 
     def compact_when_idle(self) -> None:
         """Like `compact_some`, unless the next round waits, because this is only a short pause between many writes."""
-        if self._has_deferred or not (self.compact_due() and self._round_waits()):
+        if self._has_deferred or self._should_compact():
             self.compact_some()
 
     def _paced_slice(self) -> bool:
-        return self._compact_slice() and not self._round_waits()
+        return self._compact_slice() and self._should_compact()
+
+    def _should_compact(self) -> bool:
+        return self.compact_due() and not self._round_waits()
 
     def _round_waits(self) -> bool:
         """Return whether the round that is due should wait for further compactions (`compaction_pace`)."""

@@ -72,8 +72,8 @@ def _changes_of(cursor: lmdb.Cursor[bytes], main: int) -> int:
 
 def plan_scan(store: Store, work: Round, start: bytes) -> None:
     """Give a new round a scan for the records from `start` on, unless a walk is faster, or there are long keys."""
-    due, long = extent_from(store, start), store.long_keys
-    if due is None or (long is not None and long.index.cursor.first()):
+    long = store.long_keys
+    if (long is not None and long.index.cursor.first()) or (due := extent_from(store, start)) is None:
         return
     share = min(1.0, ROUND_RECORDS / due.records)
     entries_per_record = due.entries / (share * due.records)
