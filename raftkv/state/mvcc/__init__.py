@@ -39,6 +39,7 @@ uncommitted ones.
     memory_index    the index in memory          index_move      moves it there from an older data file
     lmdb_library    LMDB's options and errors    compaction_round  the work that remains of a round
     prefetch        asks for pages in advance    compaction_scan   finds obsolete entries in the index
+    read_ahead      lets long reads fetch neighbouring pages
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB
     history_share   estimates the share of old versions

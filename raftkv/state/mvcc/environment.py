@@ -15,7 +15,7 @@ This module follows LMDB's rules:
   the file is sparse.
 - Every commit of the data file must be synced, so it never has the options `MDB_NOSYNC` and `MDB_WRITEMAP`.
 - Neighbouring pages of an old file are unrelated. Reading ahead at a page fault would therefore push useful pages out of
-  the kernel's cache, so it is turned off (`MDB_NORDAHEAD`).
+  the kernel's cache, so it is turned off (`MDB_NORDAHEAD`), except during long reads (`read_ahead`).
 - While another process has the lock file open, LMDB takes the number of the last transaction from there, even if the
   data file was replaced (`mdb_txn_renew0` in mdb.c). Whenever an environment is opened, raftkv therefore compares the
   transaction numbers in the lock file and in the data file.
@@ -40,6 +40,7 @@ from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
+from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
 
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
@@ -131,6 +132,7 @@ class Environment:
         """The index; None while it is in the data file."""
         self._are_long_keys_committed = True
         """False from `create_long_keys` until the next commit."""
+        self._read_ahead: ReadAhead | None = None
         self._readers = 0
         self._readers_changed = threading.Condition()
         data = path / DATA_FILE
@@ -349,20 +351,34 @@ class Environment:
             raise StorageError(f"cannot lengthen {data} to {size} bytes: {error.strerror}") from error
         with lmdb_errors("grow the map"):
             if size > self.map_bytes:
+                self._read_ahead = None  # The map can move.
                 self._env.set_mapsize(size)
             if self.memory is not None:
                 self.memory.grow_for(size // GROWTH_FACTOR)
 
-    # --- copies and closing -------------------------------------------------------------------------------------------
+    # --- the kernel's cache -------------------------------------------------------------------------------------------
+
+    def reading(self, records: int) -> ReadAhead:
+        """Return a context manager for a slice of a read that has about this many records left."""
+        if records < LONG_READ_RECORDS or not self._fits_into_cache():
+            return NO_READ_AHEAD
+        if self._read_ahead is None:
+            self._read_ahead = ReadAhead(self.path / DATA_FILE)
+        return self._read_ahead
+
+    def _fits_into_cache(self) -> bool:
+        return 2 * self.committed_bytes <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
     def fetch_file(self) -> None:
         """Bring the data file into the kernel's cache, before a reader would fetch all of it page by page. The reader
         must be open already. This is only a hint: the reader works even if the file cannot be opened any more.
         """
-        if 2 * self.committed_bytes > os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"):
+        if not self._fits_into_cache():
             return  # The end of the file would push its beginning out of the cache.
         with suppress(OSError), (self.path / DATA_FILE).open("rb") as file:
             fetch(file.fileno(), 0, self.committed_bytes)
+
+    # --- copies and closing -------------------------------------------------------------------------------------------
 
     def copy_to(self, descriptor: int, reader: Reader) -> None:
         """Write the state that `reader` sees to a file, without free pages. Any thread may call this, even while the

@@ -148,16 +148,17 @@ class ChangeReader:
                 return self._pass(store, spans)
             bulk = None
         end = None if bulk is None else bulk[0]
-        found, next_key = self._records(store, records, size, end)
         # As in etcd, an event at the compact revision has no previous value.
         known_from = 1 + (store.removed_revision if self.is_live else store.compact_revision)
         changes: list[Change] = []
-        for key, stored in found:
-            if size <= 0:
-                next_key = key
-                break
-            changes.append(change := _change(store, key, stored, previous, known_from))
-            size -= len(change.previous or b"")
+        with store.environment.reading(0 if self.is_live else store.revision - start):
+            found, next_key = self._records(store, records, size, end)
+            for key, stored in found:
+                if size <= 0:
+                    next_key = key
+                    break
+                changes.append(change := _change(store, key, stored, previous, known_from))
+                size -= len(change.previous or b"")
         if next_key is None:
             self._main, self._sub = max(store.revision + 1 if end is None else end, start), 0
         else:

@@ -294,7 +294,8 @@ def _value_pieces(store: Store, keys: list[bytes], versions: list[bytes], *, key
             yield _fields(list(map(_without_value, keys[start : start + at_once], versions[start : start + at_once])))
         return
     while True:
-        values = store.values(versions, SLICE_BYTES)
+        with store.environment.reading(len(versions)):
+            values = store.values(versions, SLICE_BYTES)
         yield _fields(values)
         if len(values) == len(versions):
             return
