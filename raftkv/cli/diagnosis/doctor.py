@@ -102,6 +102,9 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
 def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, StopVerdict]:
     """Return whether the cluster can continue without a member. Asks again for up to `wait_s` if waiting might help.
 
+    Under load, followers always lack the latest entries. They then count if the next look, a second later, shows that
+    they have applied them. This look is also made if there is no time to wait.
+
     Raises:
         Failure: the members do not answer, or no member has this name.
     """
@@ -110,22 +113,24 @@ def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, 
 
     end = time.monotonic() + wait_s
     told = ""
+    earlier: Cluster | None = None
     while True:
         try:
             cluster = reports.ask()
         except NoAnswer as failure:
             if time.monotonic() >= end:
                 raise
-            why = failure.message
+            why, earlier = failure.message, None
         else:
             member = cluster.named(name)
             if member is None:
                 allowed = ", ".join(one.name for one in cluster.members)
                 raise Failure(f'invalid value for --may-stop: no member "{name}"; allowed: {allowed}')
-            verdict = may_stop(cluster, member)
-            if verdict.may_stop or verdict.is_final or time.monotonic() >= end:
+            verdict = may_stop(cluster, member, applied_index=(earlier or cluster).applied_index)
+            is_open = earlier is None and may_stop(cluster, member).may_stop
+            if verdict.may_stop or verdict.is_final or (time.monotonic() >= end and not is_open):
                 return member, verdict
-            why = verdict.why
+            why, earlier = told if is_open else verdict.why, cluster
         if why != told:
             click.echo(f"waiting: {why}", err=True)
             told = why

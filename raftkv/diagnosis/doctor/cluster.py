@@ -121,6 +121,18 @@ class Cluster:
         return max((report.header.revision for report in self.reports), default=0)
 
     @property
+    def applied_index(self) -> int:
+        """The highest index that a member has applied."""
+        return max((report.applied_index for report in self.reports), default=0)
+
+    def has_reached(self, member: Member, index: int) -> bool:
+        """Return whether a member has applied an entry. Without its report, it is enough that it has received it."""
+        if member.report is not None:
+            return member.report.applied_index >= index
+        commit_index = max(report.commit_index for report in self.reports)
+        return (member.entries_behind or 0) <= max(0, commit_index - index)
+
+    @property
     def peer_scheme(self) -> str:
         """The scheme for new peer URLs, which is `https` if any member already has a peer URL with TLS."""
         urls = [url for member in self.members for url in member.peer_urls]

@@ -197,15 +197,22 @@ class StopVerdict:
     is_final: bool = False
 
 
-def may_stop(cluster: Cluster, member: Member) -> StopVerdict:
-    """Decide whether the others can continue without this member, whether or not it is available now."""
+def may_stop(cluster: Cluster, member: Member, *, applied_index: int = 0) -> StopVerdict:
+    """Decide whether the others can continue without this member, whether or not it is available now.
+
+    Only voters that have reached `applied_index` count. Even a few missing entries can hold thousands of writes, and
+    if a voter with a backlog becomes the leader, clients wait for it.
+    """
     if not member.is_voter:
         return StopVerdict(may_stop=True, why=f"{member.name} is not a voter")
-    stuck = [one for one in cluster.members if one.is_stuck and one.node in cluster.serving]
+    serving = [one for one in cluster.members if one.node in cluster.serving]
+    stuck = [one for one in serving if one.is_stuck]
+    late = [one for one in serving if not one.is_stuck and not cluster.has_reached(one, applied_index)]
     reasons = [reason(cluster, one) for one in (*_missing(cluster), *stuck) if one != member]
+    reasons += [f"{one.name} is still catching up" for one in late if one != member]
     if not cluster.has_quorum:
         return StopVerdict(may_stop=False, why="; ".join(["the cluster already has no quorum", *reasons]))
-    lost = {member.node, *(one.node for one in stuck)}
+    lost = {member.node, *(one.node for one in (*stuck, *late))}
     rest = cluster.serving - lost
     if not cluster.survives(lost):
         others = f"only {listed(cluster.names(rest))}" if rest else "no voter"

@@ -66,3 +66,36 @@ def test_doctor_wait_ends_at_once_if_waiting_does_not_help() -> None:
     older: Any = Scripted(Failure("127.0.0.1:2379: not a raftkv server, or an older one"))
     with pytest.raises(Failure, match="an older one"):
         doctor.verdict_within(LONG_S, older, "n2")
+
+
+def busy(*, committed, of_n3, n3_reports=True):
+    """If n3 reports, it has received all entries, and applied `of_n3`. Otherwise it has received `of_n3`."""
+    reports = healthy()
+    for report in reports.values():
+        report.commit_index = report.applied_index = committed
+    reports["n1"].followers[0].match_index = committed
+    reports["n1"].followers[1].match_index = committed if n3_reports else of_n3
+    reports["n3"].applied_index = of_n3
+    if not n3_reports:
+        del reports["n3"]
+    return cluster_of(reports)
+
+
+@pytest.mark.parametrize("n3_reports", [True, False])
+def test_a_follower_that_keeps_up_with_the_load_counts_without_waiting(capfd, n3_reports):
+    looks = [busy(committed=index, of_n3=index - 10, n3_reports=n3_reports) for index in (1000, 1100)]
+
+    assert doctor.verdict_within(0.0, Scripted(*looks), "n1")[1].may_stop
+    assert capfd.readouterr().err == ""
+
+
+@pytest.mark.parametrize("n3_reports", [True, False])
+def test_a_follower_that_is_seconds_behind_does_not_count_although_it_lacks_few_entries(n3_reports):
+    looks = [busy(committed=index, of_n3=index - 101, n3_reports=n3_reports) for index in (1000, 1100)]
+
+    verdict = doctor.verdict_within(0.0, Scripted(*looks), "n1")[1]
+
+    assert not verdict.may_stop
+    assert "n3 is still catching up" in verdict.why
+    assert doctor.verdict_within(0.0, Scripted(*looks), "n3")[1].may_stop
+    assert doctor.verdict_within(LONG_S, Scripted(*looks, busy(committed=1200, of_n3=1100)), "n1")[1].may_stop
