@@ -34,7 +34,7 @@ def machine(tmp_path):
 
 @pytest.fixture
 def seen(monkeypatch):
-    """For each slice that was read, whether the kernel would have read ahead."""
+    """Record for each slice whether the kernel would have read ahead."""
     found = []
     values, records = Store.values, ChangeReader._records
 
