@@ -32,7 +32,7 @@ class Load:
         self.refused: list[ApiError] = []
         self.seen: set[str] = set()
         self._plane = plane
-        self._is_ending = threading.Event()
+        self._stop_writing, self._stop_watching = threading.Event(), threading.Event()
         made = plane.connect().call("POST", OBJECTS, _object(0))
         self._first: str = made["metadata"]["resourceVersion"]
         self._threads = [threading.Thread(target=work, daemon=True) for work in (self._write, self._watch)]
@@ -41,7 +41,7 @@ class Load:
 
     def _write(self) -> None:
         connection, count = self._plane.connect(), 0
-        while not self._is_ending.wait(BETWEEN_S):
+        while not self._stop_writing.wait(BETWEEN_S):
             count += 1
             try:
                 answer = connection.call("PUT", f"{OBJECTS}/{NAME}", _object(count))
@@ -51,11 +51,9 @@ class Load:
                 self.acknowledged[answer["metadata"]["resourceVersion"]] = time.monotonic()
 
     def _watch(self) -> None:
-        """Continue after errors at the last version, as Kubernetes' own clients do. Ends when it has seen the last
-        change.
-        """
+        """Continue after errors at the last version, as Kubernetes' own clients do."""
         connection, at = self._plane.connect(), self._first
-        while not self._is_ending.is_set() or self.missed():
+        while not self._stop_watching.is_set():
             try:
                 at = self._watch_from(connection, at)
             except ApiError:
@@ -77,10 +75,18 @@ class Load:
 
     def end(self) -> None:
         """Stop both. Raises TimeoutError if the watch does not see every acknowledged change."""
-        self._is_ending.set()
-        self._threads[0].join()
-        wait_for(lambda: not self.missed(), "event of each change")
-        self._threads[1].join()
+        writer, watcher = self._threads
+        self._stop_writing.set()
+        writer.join()  # A change can still be in flight, so the watch must outlast the writer.
+        try:
+            wait_for(lambda: not self.missed(), "event of each change")
+        except TimeoutError as error:
+            missed, last = sorted(map(int, self.missed())), max(map(int, self.seen.copy()), default=None)
+            error.add_note(f"missed {len(missed)} versions, first {missed[:10]}; the last version seen is {last}")
+            raise
+        finally:
+            self._stop_watching.set()
+            watcher.join()
 
 
 def _object(count: int) -> dict[str, Any]:
