@@ -14,8 +14,8 @@ Mistaking a live peer for a dead one costs one election, and never affects safet
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 
 from raftkv.net.connecting import resolved
 from raftkv.net.lookup import is_ip_address
@@ -24,6 +24,8 @@ DIAL_WAIT_S = 0.1
 """Timeout of a lookup, or of an attempt to connect to a nearby peer. A refusal is reported long before it ends."""
 EVIDENCE_WAITS_S = (0.0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1)
 """Delay before each attempt to connect to a peer whose stream broke."""
+DIAL_STEPS = 10
+"""A stall of this process uses up only one of these steps of a timeout. Connecting takes about five turns of the loop."""
 
 
 async def has_died(
@@ -70,7 +72,7 @@ async def _ports_of(addresses: Iterable[str]) -> list[tuple[str, int]]:
 
 async def _refuses(host: str, port: int, wait_s: float) -> bool:
     try:
-        async with asyncio.timeout(wait_s):
+        async with _timeout_in_steps(wait_s):
             _, writer = await asyncio.open_connection(host, port)
     except (OSError, ValueError) as error:
         return isinstance(error, ConnectionRefusedError)
@@ -81,7 +83,7 @@ async def _refuses(host: str, port: int, wait_s: float) -> bool:
 async def _accepts(host: str, port: int, wait_s: float) -> bool:
     """Whether the server accepts a connection and either keeps it open or sends data, as gRPC's library does at once."""
     try:
-        async with asyncio.timeout(wait_s):
+        async with _timeout_in_steps(wait_s):
             reader, writer = await asyncio.open_connection(host, port)
     except (OSError, ValueError):
         return False
@@ -94,6 +96,27 @@ async def _accepts(host: str, port: int, wait_s: float) -> bool:
         return False
     finally:
         writer.close()
+
+
+@asynccontextmanager
+async def _timeout_in_steps(wait_s: float) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but a stall of this process is not mistaken for the silence of the peer."""
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
+
+    def step(left: int) -> None:
+        nonlocal timer
+        if left:
+            timer = loop.call_later(wait_s / DIAL_STEPS, step, left - 1)
+        else:
+            limit.reschedule(loop.time())
+
+    async with asyncio.timeout(None) as limit:
+        timer = loop.call_later(wait_s / DIAL_STEPS, step, DIAL_STEPS - 1)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 def _split(address: str) -> tuple[str, int]:

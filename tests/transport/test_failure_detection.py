@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
 import pytest
+import uvloop
 
 from raftkv.transport.failure_detection import EVIDENCE_WAITS_S, has_died, is_refused
 from tests.support import WAIT_S, free_port
@@ -66,6 +68,19 @@ async def test_a_process_that_responds_at_one_of_its_peer_urls_is_not_dead() -> 
 async def test_a_hanging_process_is_not_dead() -> None:
     with silent() as peer:
         assert not await is_refused([peer], [nobody()])
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+def test_stalls_of_the_asking_process_do_not_change_the_verdict(new_loop) -> None:
+    def stall() -> None:
+        time.sleep(0.003)
+        asyncio.get_running_loop().call_soon(stall)
+
+    with asyncio.Runner(loop_factory=new_loop) as runner, silent() as peer:
+        runner.get_loop().call_soon(stall)
+
+        assert not runner.run(is_refused([peer], [nobody()], wait_s=0.002))
+        assert runner.run(is_refused([nobody()], [], wait_s=0.002))
 
 
 async def test_a_port_that_closes_connections_at_once_is_dead() -> None:
