@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Final
@@ -22,7 +23,7 @@ if sys.platform != "win32":  # The client, which saves snapshots, also runs on W
     import fcntl
 
 RANDOM_PART: Final = "[a-z0-9_]" * 8
-"""A glob pattern for the random part of the names that `tempfile` creates."""
+"""A glob pattern for the random part of temporary names."""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Error numbers for a full disk, an exceeded quota and an exceeded file size limit."""
 
@@ -69,6 +70,33 @@ def sync_directory(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def temporary_name(directory: Path, prefix: str, suffix: str = "") -> Iterator[Path]:
+    """Yield an unused path, and at the end remove the file or directory that the caller has created there.
+
+    Unlike with `tempfile`, the name is known before the file exists. So a KeyboardInterrupt leaves nothing behind,
+    whenever it is raised.
+    """
+    while os.path.lexists(path := directory / f"{prefix}{os.urandom(4).hex()}{suffix}"):
+        pass
+    try:
+        try:
+            yield path
+        finally:
+            _remove(path)
+    finally:
+        _remove(path)  # The first removal might have been interrupted.
+
+
+def _remove(path: Path) -> None:
+    """Remove a temporary file or directory. A failure must not hide the result of the work, or its error."""
+    with suppress(OSError):
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
 
 
 @contextmanager

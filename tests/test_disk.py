@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.disk import disk_errors
+from raftkv.disk import disk_errors, temporary_name
 from raftkv.errors import DiskFullError, StorageError
+from tests.interrupting import interruptions
 
 
 def fail(number: int) -> None:
@@ -24,3 +25,13 @@ def test_disk_errors_name_the_path_and_their_kind() -> None:
     with pytest.raises(StorageError, match=r"^/d/file: Input/output error$") as caught:
         fail(errno.EIO)
     assert not isinstance(caught.value, DiskFullError)
+
+
+def test_an_interruption_at_any_line_leaves_no_temporary_directory(tmp_path: Path) -> None:
+    def work() -> None:
+        with temporary_name(tmp_path, "copy-") as copy:
+            copy.mkdir()
+            (copy / "data").write_bytes(b"secret")
+
+    for place in interruptions(work):
+        assert list(tmp_path.iterdir()) == [], place

@@ -7,13 +7,12 @@ import glob
 import hashlib
 import os
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
-from raftkv.disk import RANDOM_PART, claim, locked_if_free
+from raftkv.disk import RANDOM_PART, claim, locked_if_free, temporary_name
 from raftkv.errors import DataLoss
 
 BLOCK_BYTES: Final = 512
@@ -71,28 +70,21 @@ def written_whole(path: Path) -> Iterator[BinaryIO]:
     if path.exists() and (not path.is_file() or path.absolute().parent == Path("/dev")):
         raise OSError(errno.EINVAL, "not a regular file", str(path))
     _remove_abandoned_parts(path)
-    descriptor, part = _create_part(path)
-    try:
-        with open(descriptor, "wb") as file:
+    while True:
+        with temporary_name(path.parent, f"{path.name}.", ".part") as part, open(part, "xb", opener=_private) as file:
+            if not claim(file.fileno(), part):
+                continue
             yield file
             file.flush()
             os.fsync(file.fileno())
             if sys.platform == "win32":  # Windows cannot rename an open file. Elsewhere, it must stay locked.
                 file.close()
             os.replace(part, path)
-    except BaseException:
-        with suppress(OSError):
-            os.unlink(part)
-        raise
+            return
 
 
-def _create_part(path: Path) -> tuple[int, str]:
-    """Create and lock a temporary file beside `path`. Returns its descriptor and its name."""
-    while True:
-        descriptor, part = tempfile.mkstemp(prefix=f"{path.name}.", suffix=".part", dir=path.parent)
-        if claim(descriptor, Path(part)):
-            return descriptor, part
-        os.close(descriptor)
+def _private(name: str, flags: int) -> int:
+    return os.open(name, flags, 0o600)
 
 
 def _remove_abandoned_parts(path: Path) -> None:

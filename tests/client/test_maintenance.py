@@ -24,6 +24,7 @@ from raftkv.net.grpc_status import CallEnded, End
 from raftkv.net.listeners.listener import Listener
 from raftkv.pb import paths, rpc_pb2
 from raftkv.state.machine.restoring import snapshot_status
+from tests.interrupting import interruptions
 from tests.server.grpc_api import Api
 from tests.support import WAIT_S, free_port
 
@@ -162,6 +163,17 @@ def test_an_incomplete_snapshot_is_never_renamed_to_its_final_name(tmp_path: Pat
         with pytest.raises(raftkv.DataLoss):
             save(blob)
         assert not list(tmp_path.iterdir())
+
+
+def test_an_interruption_at_any_line_leaves_no_part_of_a_snapshot(tmp_path: Path) -> None:
+    def save() -> None:
+        with written_whole(tmp_path / "saved.db") as file:
+            file.write(b"whole")
+
+    save()
+
+    for place in interruptions(save):
+        assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"saved.db": b"whole"}, place
 
 
 def test_simultaneous_snapshots_to_one_path_are_each_complete(tmp_path: Path) -> None:

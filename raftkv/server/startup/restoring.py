@@ -19,13 +19,12 @@ from __future__ import annotations
 import glob
 import os
 import shutil
-import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory
+from raftkv.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory, temporary_name
 from raftkv.errors import ConfigError, CorruptionError, DataDirError
 from raftkv.node import unapplied_entries
 from raftkv.raft.types import Entry
@@ -276,15 +275,16 @@ def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes
 def _directory_for_copy(place: Path) -> Iterator[Path]:
     """Yield a temporary directory. Its lock is a file in it, because NFS does not lock directories for other hosts."""
     while True:
-        with tempfile.TemporaryDirectory(prefix=SNAPSHOT_PREFIX, dir=place) as name:
-            lock = Path(name, LOCK_FILE)
+        with temporary_name(place, SNAPSHOT_PREFIX) as copy:
+            copy.mkdir(mode=0o700)
+            lock = copy / LOCK_FILE
             try:
                 file = lock.open("ab")
             except FileNotFoundError:
                 continue  # Another process took the new directory for abandoned.
             with file:
                 if claim(file.fileno(), lock):
-                    yield lock.parent
+                    yield copy
                     return
 
 
