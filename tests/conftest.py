@@ -7,6 +7,8 @@ import signal
 from dataclasses import is_dataclass
 from enum import Enum
 
+pytest_plugins = ["tests.needs"]
+
 PARAMETER_CHARACTERS_MAX = 60
 
 # Without keys, botocore would ask the metadata service of a cloud. The nodes that tests start inherit the variable.

@@ -29,11 +29,6 @@ SHARED_MEMORY = Path("/dev/shm")
 SHARED_MEMORY_FREE_BYTES_MIN = 1 << 30
 
 
-def needs(program: str) -> pytest.MarkDecorator:
-    """Mark a test that is skipped, with this reason, if the program is not installed."""
-    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
-
-
 def free_port() -> int:
     """A free port on loopback that no other program gets until this process ends."""
     (holder,) = hold_ports(1)

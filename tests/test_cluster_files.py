@@ -18,6 +18,7 @@ import yaml
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
+from tests.needs import needs, require
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
 MANIFEST = list(yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text()))
@@ -53,7 +54,7 @@ def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.Mo
     assert config.auto_compaction_s == 86_400
 
 
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+@needs("systemd-analyze")
 def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path) -> None:
     unit = tmp_path / "raftkv.service"
     unit.write_text((CLUSTER / "systemd/raftkv.service").read_text().replace("/opt/raftkv/bin/raftkv", "/bin/true"))
@@ -125,13 +126,15 @@ def test_a_later_pod_joins_under_its_own_host_name(pod: Any) -> None:
     assert not config.initial_cluster
 
 
-def has_namespaces() -> bool:
-    return bool(shutil.which("unshare")) and not subprocess.run([*NAMESPACES, "true"], capture_output=True).returncode
+def require_namespaces() -> None:
+    require("unshare")
+    if subprocess.run([*NAMESPACES, "true"], capture_output=True).returncode:
+        pytest.skip("needs the permission to create network and mount namespaces")
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not has_namespaces(), reason="needs network and mount namespaces")
 def test_pods_scale_up_and_down_and_up_again_after_one_has_lost_its_volume(tmp_path: Path) -> None:
+    require_namespaces()
     command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path)]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)

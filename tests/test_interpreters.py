@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.packages import HOME, FetchError, once, run
+from tests.needs import missing
 
 pytestmark = pytest.mark.long
 
@@ -36,7 +37,7 @@ def _newest_python() -> None:
     try:
         once(FOLDER, PYTHON, lambda: run(command, FOLDER))
     except FetchError as error:
-        pytest.skip(f"no {PYTHON} from conda-forge: {error}")
+        missing(f"no {PYTHON} from conda-forge: {error}")
     make("setup")
 
 

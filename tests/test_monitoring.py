@@ -17,6 +17,7 @@ import yaml
 
 from raftkv.durations import BOUNDS_S
 from raftkv.server.metrics.names import HELP, OUR_HELP
+from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
@@ -25,7 +26,6 @@ RULES = MONITORING / "rules.yml"
 DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())
 GIB = 1 << 30
 
-needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool (Debian: prometheus)")
 
 Series = dict[str, str]
 
@@ -220,14 +220,14 @@ def try_rules(directory: Path, cases: list[dict[str, Any]], *, every: str) -> No
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@needs_promtool
+@needs("promtool")
 def test_each_prometheus_alert_fires_for_its_own_problem_only(tmp_path: Path) -> None:
     cases = [case(name, series, ringing("180m", names)) for name, (series, names) in SICK.items()]
 
     try_rules(tmp_path, cases, every="1m")
 
 
-@needs_promtool
+@needs("promtool")
 def test_prometheus_alerts_on_old_backups_and_drills_fire_after_days(tmp_path: Path) -> None:
     constant = {
         name: values
@@ -270,7 +270,7 @@ def test_alerts_and_dashboard_query_existing_metrics() -> None:
     assert {re.sub(r"_(bucket|sum|count)$", "", name) for name in named} <= served
 
 
-@needs_promtool
+@needs("promtool")
 def test_prometheus_parses_the_query_of_every_panel(tmp_path: Path) -> None:
     asked = [expr.replace("$__rate_interval", "5m") for expr in expressions()]
     rules = [{"record": f"panel:{number}", "expr": expr} for number, expr in enumerate(asked)]

@@ -37,7 +37,6 @@ ETCD_3_4 = {
 @pytest.fixture(scope="module")
 def generated(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with newly generated code, from the command of `make proto`."""
-    pytest.importorskip("grpc_tools")
     out = tmp_path_factory.mktemp("generated")
     subprocess.run([sys.executable, str(ROOT / "proto/generate.py"), str(out)], check=True)
     return out

@@ -20,8 +20,9 @@ from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Timeline
 from tests.backup.world import EVERYTHING, at, backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
+from tests.needs import needs
 from tests.server.tie_breakers.test_minio import minio  # noqa: F401 - a fixture
-from tests.support import needs, wait_for
+from tests.support import wait_for
 
 
 class Unreliable(Directory):

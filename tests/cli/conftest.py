@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import math
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -18,6 +17,7 @@ import pytest
 
 from raftkv.cli.main import run
 from raftkv.lab.cluster.ports import hold_ports, port_of
+from tests.needs import require
 from tests.server import etcd_process
 
 PATIENCE_S = 60.0
@@ -74,28 +74,27 @@ def raftkv(monkeypatch: pytest.MonkeyPatch, capfdbinary: pytest.CaptureFixture[b
 
 @contextmanager
 def running_etcd(directory: Path) -> Iterator[Etcd]:
-    if shutil.which("etcdctl") is None:
-        pytest.skip("etcdctl is not installed: nothing to compare with")
+    require("etcdctl")
     with etcd_process.running_etcd(directory) as server:
         yield Etcd(*server)
 
 
 @pytest.fixture(scope="session")
-def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
+def etcd(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[Etcd]:
     """A real etcd, empty at first, for all tests of the session."""
     with running_etcd(tmp_path_factory.mktemp("etcd")) as server:
         yield server
 
 
 @pytest.fixture(scope="session")
-def quiet_etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
+def quiet_etcd(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[Etcd]:
     """Another etcd without leases that expire, so that nothing changes by itself."""
     with running_etcd(tmp_path_factory.mktemp("etcd")) as server:
         yield server
 
 
 @pytest.fixture
-def etcd_pair(tmp_path: Path) -> Iterator[tuple[Etcd, Etcd]]:
+def etcd_pair(tmp_path: Path, needs_etcd: None) -> Iterator[tuple[Etcd, Etcd]]:
     """Two empty servers: one for etcdctl, and one for raftkv."""
     with running_etcd(tmp_path / "theirs") as theirs, running_etcd(tmp_path / "ours") as ours:
         yield theirs, ours

@@ -12,7 +12,7 @@ import pytest
 
 import raftkv as library
 from tests.server.process import servers_in
-from tests.test_cluster_files import NAMESPACES, has_namespaces
+from tests.test_cluster_files import NAMESPACES, require_namespaces
 
 
 @pytest.fixture
@@ -57,8 +57,8 @@ def test_other_directories_and_running_members_are_left_alone(raftkv, tmp_path, 
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not has_namespaces(), reason="needs mount namespaces")
 def test_commands_that_only_read_work_on_a_read_only_disk(stopped, tmp_path):
+    require_namespaces()
     script = """
         mount --bind "$1" "$1"; mount -o remount,bind,ro "$1"
         "$0" -m raftkv snapshot save --data-dir "$1" saved.db

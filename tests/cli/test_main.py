@@ -12,7 +12,7 @@ import sys
 import pytest
 
 from tests.cli.conftest import Command, Etcd, etcdctl
-from tests.support import needs
+from tests.needs import needs
 
 BAD_FLAGS = [
     (["get", "a", "--limit", "x"], "--limit", "0 to"),

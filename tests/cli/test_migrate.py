@@ -27,8 +27,9 @@ from raftkv.errors import Compacted, DeadlineExceeded, Unavailable
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CertificateFiles
 from tests.cli.conftest import Command, Etcd, etcdctl, running_etcd
+from tests.needs import needs
 from tests.server.process import Serving, servers_in
-from tests.support import free_port, needs, wait_for
+from tests.support import free_port, wait_for
 
 WAIT_S = 60.0
 REQUEST_BYTES = 100_000
@@ -36,7 +37,7 @@ REQUEST_BYTES = 100_000
 
 
 @pytest.fixture(scope="module")
-def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
+def source(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[Etcd]:
     with running_etcd(tmp_path_factory.mktemp("etcd")) as server:
         yield server
 
@@ -183,6 +184,7 @@ def test_migrating_again_updates_the_leases_of_keys(source: Etcd, node: Serving,
         assert items(there, "freed/") == items(here, "freed/")
 
 
+@needs("etcd")
 def test_migrate_works_with_authentication(tmp_path: Path, node: Serving, raftkv: Command) -> None:
     with running_etcd(tmp_path) as guarded:
         etcdctl("--endpoints", guarded.endpoint, "put", "secret/k", "v")

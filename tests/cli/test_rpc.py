@@ -26,6 +26,7 @@ from raftkv.errors import (
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from tests.cli.conftest import Command, etcdctl, running_etcd
+from tests.needs import needs
 from tests.server.process import servers_in
 
 Behaviour = Callable[[grpc.ServicerContext], None]
@@ -231,6 +232,7 @@ def test_an_unreadable_certificate_is_a_configuration_error() -> None:
         caller_of(settings)
 
 
+@needs("etcd")
 def test_a_command_signs_in_and_a_wrong_password_is_refused(tmp_path: Path, raftkv: Command) -> None:
     with running_etcd(tmp_path / "auth") as etcd:
         at = ("--endpoints", etcd.endpoint)

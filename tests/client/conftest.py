@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -17,16 +16,15 @@ from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.pb import store_pb2
 from tests.client.fakes import GRPC_OPTIONS, FakeStore
+from tests.needs import needs
 from tests.server.etcd_process import etcd_in
 from tests.server.process import servers_in
 from tests.support import WAIT_S
 
 
 @pytest.fixture(scope="session")
-def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def etcd(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[str]:
     """The URL of a real etcd of one node, with which the client's behaviour is compared."""
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed (Debian: etcd-server)")
     with etcd_in(tmp_path_factory.mktemp("etcd")) as endpoint:
         yield f"http://{endpoint}"
 
@@ -38,7 +36,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield servers.start().ready().endpoint
 
 
-@pytest.fixture(params=["raftkv", "etcd"])
+@pytest.fixture(params=["raftkv", pytest.param("etcd", marks=needs("etcd"))])
 def endpoint(request: pytest.FixtureRequest) -> str:
     """Runs a test on raftkv and on etcd."""
     address: str = request.getfixturevalue("node" if request.param == "raftkv" else "etcd")

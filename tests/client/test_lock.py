@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -22,6 +21,7 @@ from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from tests.client.fakes import own_transport_only
 from tests.client.test_lease import TTL_S, revoke, wait_for_count
 from tests.docs.page import ROOT, Page
+from tests.needs import needs
 from tests.support import MAY_FORK, wait_for
 
 pytestmark = pytest.mark.usefixtures("transport", "patient_leaving")
@@ -211,8 +211,6 @@ async def test_one_task_cannot_hold_the_same_lock_twice(endpoint: str, name: str
 
 @contextlib.contextmanager
 def etcdctl(endpoint: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
-    if shutil.which("etcdctl") is None:
-        pytest.skip("etcdctl is not installed (Debian: etcd-client)")
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
     command = ["etcdctl", "--endpoints", endpoint, *arguments]
     with subprocess.Popen(command, env=environment | {"ETCDCTL_API": "3"}, stdout=subprocess.PIPE) as process:
@@ -222,6 +220,7 @@ def etcdctl(endpoint: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]
             process.kill()
 
 
+@needs("etcdctl")
 def test_etcdctl_waits_for_a_lock_of_the_client(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with kv.lock(name) as held, etcdctl(endpoint, "lock", name, "echo", "mine") as theirs:
         wait_for(lambda: queued(kv, name) == 2, "etcdctl did not queue up")
@@ -230,6 +229,7 @@ def test_etcdctl_waits_for_a_lock_of_the_client(kv: raftkv.Client, endpoint: str
         assert theirs.communicate(timeout=WAIT_S)[0] == b"mine\n"
 
 
+@needs("etcdctl")
 def test_the_client_waits_for_a_lock_of_etcdctl(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with etcdctl(endpoint, "lock", name) as theirs:
         wait_for(lambda: queued(kv, name) == 1, "etcdctl did not take the lock")

@@ -13,13 +13,11 @@ from tests.compat.differential.__main__ import summary
 from tests.compat.differential.runs import Difference, Run, fresh_pair, random_run, same_steps
 from tests.compat.differential.shrinking import shrink
 from tests.compat.differential.steps import KV, WATCH, Step
-from tests.compat.systems import has_etcd
+from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
 SECONDS = 12.0
-
-needs_etcd = pytest.mark.skipif(not has_etcd(), reason="etcd is not installed: nothing to compare with")
 
 
 def put(key: bytes, value: bytes = b"") -> Step:
@@ -30,7 +28,7 @@ def get(key: bytes) -> Step:
     return Step(KV, "Range", rpc_pb2.RangeRequest(key=key))
 
 
-@needs_etcd
+@needs("etcd", "etcdctl")
 def test_random_operations_watches_and_leases_get_etcds_answers(tmp_path: Path) -> None:
     seed, end = random.randrange(10**6), time.monotonic() + SECONDS
 
@@ -42,7 +40,7 @@ def test_random_operations_watches_and_leases_get_etcds_answers(tmp_path: Path) 
     assert run.events > 0
 
 
-@needs_etcd
+@needs("etcd", "etcdctl")
 def test_a_write_missing_on_one_system_shows_in_answers_and_watches(tmp_path: Path) -> None:
     with fresh_pair(tmp_path) as (pair, _):
         watch = rpc_pb2.WatchCreateRequest(key=b"a", watch_id=7, prev_kv=True)

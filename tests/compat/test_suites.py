@@ -4,7 +4,6 @@ of etcd.
 
 from __future__ import annotations
 
-import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from tests.compat.results import PASSED, Results
 from tests.compat.sessions import results_of
 from tests.compat.suites import SUITES, Suite
 from tests.compat.systems import has_gateway
+from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
@@ -23,13 +23,11 @@ TOO_LONG = frozenset({"etcd3 (Python)", "aetcd", "Django", "limits"})
 """Left to `make compat`, because they sleep or install for a minute and more."""
 
 
+@needs("npm", "node", "openssl")
 def test_client_tests_that_pass_on_etcd_pass_on_raftkv(tmp_path: Path) -> None:
     """One test for all suites, so that parallel test processes do not run them twice. etcd3gw runs if there is a JSON
     gateway.
     """
-    for command in ("npm", "node", "openssl"):
-        if shutil.which(command) is None:
-            pytest.skip(f"{command} is not installed: no suite from npm")
     baseline = read_baseline()
 
     def asked(one: Suite) -> Results:

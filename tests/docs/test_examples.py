@@ -12,6 +12,7 @@ from tests.docs.ground import ground_of
 from tests.docs.page import Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
 from tests.docs.shell import examples, matches, shell
+from tests.needs import require
 
 pytestmark = pytest.mark.long
 
@@ -28,6 +29,9 @@ def try_out(page: Page) -> None:
     blocks = [block for block in page.blocks if block.language in ("python", "console")]
     if not blocks:
         return
+    for name in ("etcdctl", "curl"):
+        if any(name in block.text for block in blocks):
+            require(name)
     with ExitStack() as stack:
         stack.enter_context(deadline(DEADLINE_S))
         ground = stack.enter_context(ground_of(page))

@@ -15,6 +15,7 @@ from tests.compat.packages import FetchError
 from tests.kubernetes.__main__ import kill, running
 from tests.kubernetes.control_plane import Connection, install
 from tests.kubernetes.load import PODS
+from tests.needs import missing
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -32,7 +33,7 @@ def test_kubernetes_continues_while_the_leader_of_its_store_is_killed() -> None:
     try:
         programs = install()
     except FetchError as error:
-        pytest.skip(f"no Kubernetes on the PATH, nor from conda-forge: {error}")
+        missing(f"no Kubernetes on the PATH, nor from conda-forge: {error}")
     with running("raftkv", programs) as show:
         show.after("kill", kill, round_s=0)  # Ends when every requested pod has a node.
         show.load.end()  # Ends when the watch has seen each change.

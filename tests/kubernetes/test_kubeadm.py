@@ -12,6 +12,7 @@ from raftkv.lab.cluster import LocalCluster
 from tests.compat.packages import FetchError
 from tests.docs.page import ROOT, Page
 from tests.kubernetes.control_plane import install
+from tests.needs import missing
 
 pytestmark = pytest.mark.long
 
@@ -47,7 +48,7 @@ def test_kubeadm_accepts_the_version_of_three_nodes(tmp_path: Path) -> None:
     try:
         programs = install(PACKAGE, ("kubeadm",), folder_name="kubeadm")
     except FetchError as error:
-        pytest.skip(f"no kubeadm on the PATH, nor from conda-forge: {error}")
+        missing(f"no kubeadm on the PATH, nor from conda-forge: {error}")
     config = tmp_path / "kubeadm.yaml"
     with LocalCluster.temporary(nodes=3, proxy=False, tls=True) as cluster:
         cluster.up()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.page import ROOT, Page
+from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
@@ -49,9 +49,10 @@ raftkv --endpoints https://10.0.0.3:2379 --cacert ca.pem --cert client.pem --key
 """
 
 
+@needs("etcd", "etcdctl", "unshare")
 def test_the_store_of_kubernetes_moves_with_the_commands_of_the_manual(tmp_path: Path) -> None:
-    if shutil.which("etcd") is None or subprocess.run(["unshare", "-rn", "true"], check=False).returncode:
-        pytest.skip("needs etcd, and the permission to create a network namespace")
+    if subprocess.run(["unshare", "-rn", "true"], check=False).returncode:
+        pytest.skip("needs the permission to create a network namespace")
     blocks = [block.text for block in Page(ROOT / "docs/kubernetes.md").blocks if block.language == "sh"]
     save, serve, migrate = (
         text.replace("/etc/kubernetes", str(tmp_path)).replace("/var/lib/raftkv", "data") for text in blocks[-3:]

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import PROGRAM_S, needs
+from tests.needs import needs
+from tests.support import PROGRAM_S
 
 pytestmark = needs("ps")
 

@@ -6,9 +6,9 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.linearizability.history import Operation
-from tests.nemesis import disks
 from tests.nemesis.faults import FAULTS, SCENARIOS
 from tests.nemesis.rounds import play
+from tests.storage_faults.strace import require_strace
 
 pytestmark = pytest.mark.long
 
@@ -34,8 +34,8 @@ def carried() -> list[Operation]:
 def test_histories_are_linearizable_and_nodes_agree_under_random_faults(
     cluster: LocalCluster, carried: list[Operation], kind: str
 ) -> None:
-    if kind == DISKS and not disks.is_possible():
-        pytest.skip("no strace, or no tracing here: disks cannot be held up")
+    if kind == DISKS:
+        require_strace()
     result = play(cluster, kind.replace(" ", "-"), faults=ROUNDS[kind], carried=carried, longest_hold_s=1.0)
 
     carried += result.unknown

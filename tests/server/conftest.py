@@ -73,7 +73,7 @@ def node(request: pytest.FixtureRequest, nodes: dict[str, Api]) -> Api:
 
 
 @pytest.fixture(scope="package")
-def etcd_endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def etcd_endpoint(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[str]:
     """A real etcd of one node. It runs as long as the cluster, so that both have the same compactions."""
     with etcd_in(tmp_path_factory.mktemp("etcd")) as endpoint:
         yield endpoint

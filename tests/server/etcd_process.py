@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.pb import rpc_pb2
+from tests.needs import require
 from tests.server.grpc_api import Api, Failed
 
 
@@ -25,8 +23,7 @@ class Etcd(NamedTuple):
 @contextmanager
 def running_etcd(directory: Path, **flags: str) -> Iterator[Etcd]:
     """Start the etcd on the PATH, and yield it when it responds. `flags` replace the default ones."""
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed: nothing to compare with")
+    require("etcd")
     with ExitStack() as stack:
         client, peer = (f"http://127.0.0.1:{port_of(stack.enter_context(holder))}" for holder in hold_ports(2))
         given = {

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import subprocess
 from dataclasses import dataclass
 
@@ -17,12 +16,11 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
+from tests.needs import needs
 from tests.server.grpc_api import Api
 from tests.support import wait_for
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)"
-)
+pytestmark = needs("etcdctl")
 
 
 PATIENTLY = ("--dial-timeout=60s", "--command-timeout=60s")

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.pb import rpc_pb2
+from tests.needs import require
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
 
@@ -35,7 +36,7 @@ def make_disk(tmp_path: Path) -> Iterator[MakeDisk]:
             place = tmp_path / f"disk{size}"
             place.mkdir()
             options = ("-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(place))
-            if os.geteuid() != 0 or subprocess.run(["mount", *options], capture_output=True).returncode != 0:
+            if os.geteuid() != 0 or subprocess.run([require("mount"), *options], capture_output=True).returncode != 0:
                 pytest.skip("mounting a small file system is not permitted here")
             stack.callback(subprocess.run, ["umount", "--lazy", str(place)], check=True)
             return place

@@ -5,18 +5,18 @@ one.
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.needs import needs
 from tests.server.gateway.http import b64
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers, Serving, servers_in
 
-pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
+pytestmark = needs("curl")
 VERSIONS = {"1.1": "--http1.1", "2": "--http2-prior-knowledge"}
 PATHS = ("/health", "/livez", "/readyz", "/version", "/metrics")
 

@@ -18,6 +18,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.needs import require
+
 FS_IOC_SHUTDOWN = 0x8004587D
 WITHOUT_FLUSH = 2
 """Drop the journal, too: EXT4_GOING_FLAGS_NOLOGFLUSH."""
@@ -39,6 +41,9 @@ def missing_for_disks() -> str | None:
 
 def require_disks() -> None:
     """Skip the test and name what is missing."""
+    if os.geteuid() == 0:
+        require("mkfs.ext4")
+        require("mount")
     if (missing := missing_for_disks()) is not None:
         pytest.skip(f"no {missing}: cannot mount a disk of its own for each node")
 

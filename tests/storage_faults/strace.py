@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 
 import pytest
 
+from tests.needs import require
+
 
 def require_strace() -> str:
     """The path of strace. Skips the test if it is missing."""
-    strace = shutil.which("strace")
-    if strace is None:
-        pytest.skip("no strace to inject faults with")
+    strace = require("strace")
     probe = subprocess.run([strace, "-qq", "-o", "/dev/null", "true"], capture_output=True, text=True, check=False)
     if probe.returncode:
         pytest.skip(f"no tracing here: {probe.stderr.strip()}")

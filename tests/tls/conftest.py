@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
+from tests.needs import needs
 from tests.tls.certificates import Authority, Issued
-from tests.tls.servers import COMMANDS, serving
+from tests.tls.servers import serving
 
 
 @dataclass(frozen=True)
@@ -44,7 +45,7 @@ class Site:
         return ["--cacert", str(self.ca), "--cert", str(self.client.cert), "--key", str(self.client.key)]
 
 
-@pytest.fixture(scope="session", params=sorted(COMMANDS))
+@pytest.fixture(scope="session", params=[pytest.param("etcd", marks=needs("etcd")), "raftkv"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     directory = tmp_path_factory.mktemp("tls")
     ours, theirs = Authority(directory), Authority(directory, "stranger-ca")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import subprocess
 import sys
@@ -35,8 +34,6 @@ def serving(system: str, directory: Path, *, own: Issued | None = None, client_c
         client_ca: the CA whose certificates clients need.
     """
     command = COMMANDS[system]
-    if shutil.which(command[0]) is None:
-        pytest.skip(f"{command[0]} is not installed")
     directory.mkdir(parents=True)
     url, peer = f"{'https' if own else 'http'}://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
     flags = {

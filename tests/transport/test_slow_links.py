@@ -15,7 +15,8 @@ from benchmarks.hosts import Host
 from raftkv.errors import RequestError
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
-from tests.support import PROGRAM_S, memory_directory, needs, wait_for
+from tests.needs import needs
+from tests.support import PROGRAM_S, memory_directory, wait_for
 from tests.transport.slow_network import Link, distant_hosts
 
 pytestmark = [

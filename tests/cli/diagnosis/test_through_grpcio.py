@@ -16,6 +16,7 @@ import pytest
 
 from raftkv.lab.cluster.access import CertificateFiles
 from tests.cli.conftest import Command, Outcome
+from tests.needs import needs
 from tests.server.process import servers_in
 
 pytestmark = pytest.mark.usefixtures("busy_host")
@@ -83,7 +84,7 @@ async def test_grpcio_uses_the_certificates_of_doctor(raftkv: Command, node: str
     assert (of_grpcio(outcome), outcome.err) == ([], b"")
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
+@needs("openssl")
 async def test_grpcio_trusts_the_systems_directory_of_cas(raftkv, node, files, tmp_path, monkeypatch):
     (tmp_path / "trusted").mkdir()
     shutil.copy(files.ca, tmp_path / "trusted/ca.pem")

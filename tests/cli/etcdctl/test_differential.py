@@ -207,7 +207,7 @@ _IDENTIFIERS: dict[Etcd, dict[bytes, int]] = {}
 
 
 @pytest.fixture(scope="session")
-def written(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
+def written(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[Etcd]:
     """A server with 25 revisions, the first 5 compacted, for reads by both tools. Nothing else writes to it."""
     with running_etcd(tmp_path_factory.mktemp("written")) as server:
         for key in ("a", "b1", "b2", "c", "fresh", *["a"] * 20):

@@ -25,7 +25,8 @@ from raftkv.version import CLUSTER_VERSION
 from tests.cli.conftest import Command, Etcd, Outcome, etcdctl
 from tests.cli.etcdctl.test_differential import normalised
 from tests.cli.test_rpc import listening
-from tests.support import needs, wait_for
+from tests.needs import needs
+from tests.support import wait_for
 
 URL, OTHER = "http://127.0.0.1:7001", "http://127.0.0.1:7002"
 

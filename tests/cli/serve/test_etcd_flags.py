@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 
 import pytest
@@ -11,6 +10,7 @@ import pytest
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.etcd_flags import FLAG_BY_NAME, FLAGS, GATES, Given, judge
 from raftkv.errors import ConfigError
+from tests.needs import needs
 
 ETCD_3_4_TO_3_6 = """
 name data-dir wal-dir snapshot-count heartbeat-interval election-timeout initial-election-tick-advance listen-peer-urls listen-client-urls
@@ -53,7 +53,7 @@ def test_every_flag_of_etcd_is_supported_or_listed_as_without_effect() -> None:
     assert len(FLAG_BY_NAME) == len(FLAGS)
 
 
-@pytest.mark.skipif(not shutil.which("etcd"), reason="needs etcd")
+@needs("etcd")
 def test_every_flag_of_the_installed_etcd_is_known() -> None:
     done = subprocess.run(["etcd", "--help"], capture_output=True, text=True, timeout=30)
 

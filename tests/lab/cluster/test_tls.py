@@ -11,7 +11,8 @@ import pytest
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.traffic import Traffic
-from tests.support import WAIT_S, needs
+from tests.needs import needs
+from tests.support import WAIT_S
 
 
 @pytest.fixture(scope="module")

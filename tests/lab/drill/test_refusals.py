@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import pytest
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.lab.drill.conftest import Run, everything_is_good, last_line
+from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
@@ -70,9 +70,8 @@ def test_a_drill_refuses_a_cluster_of_one_node(run: Run, tmp_path: Path) -> None
     assert "1 voting node" in last_line(done)
 
 
+@needs("etcd")
 def test_a_drill_refuses_an_etcd_cluster(run: Run, tmp_path: Path) -> None:
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed: nothing foreign to meet")
     with LocalCluster.create(tmp_path / "etcd", nodes=3, proxy=False, command=["etcd"], with_reaper=True) as foreign:
         foreign.up()
 

@@ -5,7 +5,6 @@ continue.
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import grpc
 import pytest
 
 from raftkv.pb import rpc_pb2
+from tests.needs import needs
 from tests.server.calls_counted import calls_ended, calls_under_way
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
@@ -113,7 +113,7 @@ def test_frequent_pings_do_not_end_a_connection(alone: Serving) -> None:
     assert client.statuses == {1: "0"}
 
 
-@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed")
+@needs("etcdctl")
 def test_the_node_ends_the_streams_of_a_killed_client(alone: Serving, api: Api) -> None:
     lease_id = granted(api, 3600)
     commands = [["watch", "killed"], ["lease", "keep-alive", f"{lease_id:x}"]]

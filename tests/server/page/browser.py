@@ -6,7 +6,6 @@ import base64
 import json
 import os
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -17,7 +16,7 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
-import pytest
+from tests.needs import require
 
 WAIT_S = 30.0
 LOOK_S = 0.05
@@ -139,9 +138,8 @@ def call(url: str, body: Any = None) -> Any:
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """A window of a new browser, which ends with the block."""
-    missing = [name for name in ("chromium", "chromedriver") if not shutil.which(name)]
-    if missing:
-        pytest.skip(f"needs {' and '.join(missing)} (Debian: chromium chromium-driver)")
+    program = require("chromium")
+    require("chromedriver")
     flags = [*FLAGS, *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     with ExitStack() as stack:
         profile = stack.enter_context(TemporaryDirectory(prefix="chromium-", ignore_cleanup_errors=True))
@@ -153,7 +151,7 @@ def chromium() -> Iterator[Browser]:
         assert driver.stdout is not None
         stack.callback(driver.stdout.close)
         port = next(found[1] for line in driver.stdout if (found := re.search(r"successfully on port (\d+)", line)))
-        options = {"binary": shutil.which("chromium"), "args": [*flags, f"--user-data-dir={profile}"]}
+        options = {"binary": program, "args": [*flags, f"--user-data-dir={profile}"]}
         wanted = {"browserName": "chrome", "goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}
         root = f"http://127.0.0.1:{port}/session"
         session = call(root, {"capabilities": {"alwaysMatch": wanted}})["sessionId"]

@@ -10,6 +10,7 @@ import pytest
 
 from raftkv.diagnosis.drill_result import KEY, DrillResult
 from raftkv.lab.cluster import LocalCluster
+from tests.needs import needs
 from tests.server.gateway.http import Http, b64
 from tests.server.page.browser import Browser
 from tests.support import wait_for
@@ -44,6 +45,7 @@ def log_in(browser: Browser, user: dict[str, str]) -> None:
     browser.type(f"{user['name']}\ue004{user['password']}\ue007")  # Tab, and Enter
 
 
+@needs("chromium", "chromedriver")
 def test_the_page_asks_for_a_login_with_sufficient_permissions(browser: Browser, guarded: str) -> None:
     browser.go(guarded)
     browser.see("#login", "user")
@@ -61,6 +63,7 @@ def test_the_page_asks_for_a_login_with_sufficient_permissions(browser: Browser,
     assert browser.texts("#login") == []
 
 
+@needs("chromium", "chromedriver")
 def test_a_user_for_monitoring_sees_the_cluster_but_no_keys(browser: Browser, guarded: str) -> None:
     http, watcher = Http(guarded), {"name": "watcher", "password": "watcher"}
     login = {"Authorization": http.post("/v3/auth/authenticate", ROOT).json["token"]}
@@ -76,6 +79,7 @@ def test_a_user_for_monitoring_sees_the_cluster_but_no_keys(browser: Browser, gu
     browser.see("#count", "permission denied")
 
 
+@needs("chromium", "chromedriver")
 def test_the_page_accepts_a_login_in_its_address(browser: Browser, guarded: str) -> None:
     """`fetch` refuses relative URLs on such a page."""
     browser.go(guarded.replace("http://", "http://someone:secret@"))
@@ -87,7 +91,7 @@ def test_the_page_accepts_a_login_in_its_address(browser: Browser, guarded: str)
     browser.see("#keys li", "secret")
 
 
-@pytest.mark.long
+@needs("chromium", "chromedriver")
 def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Path) -> None:
     """The page continues on another member when its own has died."""
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:

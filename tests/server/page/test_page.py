@@ -12,6 +12,7 @@ import pytest
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.storage.flight_file import read_lines
+from tests.needs import needs
 from tests.server.page.browser import Browser
 from tests.server.services.test_flight import events
 from tests.support import wait_for
@@ -35,7 +36,7 @@ def page_of(cluster: LocalCluster, name: str) -> str:
     return f"http://{cluster.endpoint(name)}/"
 
 
-@pytest.mark.long
+@needs("chromium", "chromedriver")
 def test_the_page_shows_the_leader_and_escapes_stored_text(
     cluster: LocalCluster, browser: Browser, kv: raftkv.Client
 ) -> None:
@@ -58,6 +59,7 @@ def test_the_page_shows_the_leader_and_escapes_stored_text(
         kv.delete(key)
 
 
+@needs("chromium", "chromedriver")
 def test_the_page_compares_and_restores_an_old_value(
     cluster: LocalCluster, browser: Browser, kv: raftkv.Client
 ) -> None:
@@ -78,6 +80,7 @@ def test_the_page_compares_and_restores_an_old_value(
     assert found.text == "colour: blue\nsize: 1\n"
 
 
+@needs("chromium", "chromedriver")
 def test_the_page_restores_a_deleted_key(cluster: LocalCluster, browser: Browser, kv: raftkv.Client) -> None:
     for text in ("first", "second"):
         kv.put("page/gone", text)
@@ -101,7 +104,7 @@ def test_the_page_restores_a_deleted_key(cluster: LocalCluster, browser: Browser
     assert found.text == "second"
 
 
-@pytest.mark.long
+@needs("chromium", "chromedriver")
 def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, kv: raftkv.Client) -> None:
     """The page is served by the leader itself, and continues on another member."""
     while True:
@@ -124,7 +127,7 @@ def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, k
     browser.see("#spare", r"1\s+more may fail")
 
 
-@pytest.mark.long
+@needs("chromium", "chromedriver")
 def test_the_page_shows_the_links_of_a_cut_off_node(cluster: LocalCluster, browser: Browser, kv: raftkv.Client) -> None:
     leader = cluster.wait_for_leader()
     follower = next(name for name in cluster.names if name != leader)
@@ -149,6 +152,7 @@ def id_of(kv: raftkv.Client, name: str) -> str:
     return next(f"{member.id:x}" for member in kv.members() if member.name == name)
 
 
+@needs("chromium", "chromedriver")
 def test_the_page_fits_on_a_phone(cluster: LocalCluster, browser: Browser, kv: raftkv.Client) -> None:
     kv.put("a" * 300, "b" * 300)
     browser.resize(390, 800)

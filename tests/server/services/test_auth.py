@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from dataclasses import replace
 from typing import Any
 
@@ -10,6 +9,7 @@ import pytest
 
 from raftkv.pb import rpc_pb2
 from raftkv.pb.services import methods
+from tests.needs import needs
 from tests.server.beside_etcd import Beside
 from tests.server.grpc_api import Api
 from tests.server.test_etcdctl import Ctl, Printed
@@ -50,7 +50,7 @@ def test_authentication_is_off_by_default(node: Api) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)")
+@needs("etcdctl")
 def test_etcdctl_prints_the_same_for_auth_commands_as_with_etcd(node: Api, etcd: Api) -> None:
     ours, theirs = Ctl(node), Ctl(etcd)
     for words in (

@@ -4,7 +4,6 @@ ids.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 from google.protobuf.message import Message
 
 from raftkv.pb import rpc_pb2
+from tests.needs import needs
 from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import servers_in
@@ -69,13 +69,13 @@ def stores_in(directory: Path) -> Iterator[tuple[Store, Store]]:
 
 
 @pytest.fixture
-def stores(tmp_path: Path) -> Iterator[tuple[Store, Store]]:
+def stores(tmp_path: Path, needs_etcd: None) -> Iterator[tuple[Store, Store]]:
     with stores_in(tmp_path) as stores:
         yield stores
 
 
 @pytest.fixture(scope="module")
-def unchanged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Store, Store]]:
+def unchanged(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[tuple[Store, Store]]:
     """Both servers, for tests that change nothing."""
     with stores_in(tmp_path_factory.mktemp("unchanged")) as stores:
         yield stores
@@ -142,7 +142,7 @@ def test_removing_the_last_voter_is_refused(stores: tuple[Store, Store]) -> None
     assert (ours.code, theirs.code) == ("FAILED_PRECONDITION", "UNKNOWN")
 
 
-@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)")
+@needs("etcdctl")
 def test_etcdctl_adds_and_removes_a_member(stores: tuple[Store, Store]) -> None:
     ours = stores[0]
     printed = etcdctl(ours.api.endpoint, "member", "add", "n2", "--learner", f"--peer-urls={LEARNER_URL}")

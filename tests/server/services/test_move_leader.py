@@ -4,7 +4,6 @@ refused.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import wraps
@@ -17,6 +16,7 @@ from raftkv.errors import FailedPrecondition
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.failover.load import load, write
+from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
 from tests.server.services.test_flight import events, record
 from tests.server.test_etcdctl import etcdctl
@@ -77,7 +77,7 @@ def ask(endpoint: str, target: int) -> object:
         return api.call("etcdserverpb.Maintenance", "MoveLeader", rpc_pb2.MoveLeaderRequest(targetID=target))
 
 
-@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)")
+@needs("etcdctl")
 @steadily
 def test_etcdctl_move_leader_prints_the_same_as_with_etcd(cluster: LocalCluster, ids: dict[str, int]) -> None:
     leader = cluster.wait_for_leader()

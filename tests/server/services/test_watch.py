@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import signal
 import subprocess
 import uuid
@@ -16,6 +15,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
+from tests.needs import needs
 from tests.server.beside_etcd import Beside
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
@@ -290,7 +290,7 @@ def test_one_node_serves_ten_thousand_watches(servers: Servers) -> None:
     api.close()
 
 
-@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed")
+@needs("etcdctl")
 def test_etcdctl_watch_works_with_raftkv(node: Api, etcd: Api) -> None:
     both = Beside(node, etcd)
     outputs = []

@@ -37,6 +37,7 @@ from raftkv.state.machine.restoring import snapshot_status
 from raftkv.state.mvcc.offline_summary import summarize
 from raftkv.storage import DataDir
 from raftkv.version import CLUSTER_VERSION
+from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
 from tests.server.test_etcdctl import etcdctl
@@ -156,7 +157,7 @@ def test_snapshot_status_does_not_count_deleted_keys(tmp_path: Path) -> None:
     assert summary.keys == 3
 
 
-@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed (Debian: etcd-client)")
+@needs("etcdctl")
 def test_etcdctl_and_raftkv_save_the_same_snapshot(nodes: dict[str, Api], tmp_path: Path) -> None:
     path = tmp_path / "by-etcdctl.db"
 

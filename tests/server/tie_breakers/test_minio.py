@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from raftkv.errors import Unavailable
 from raftkv.server.tie_breakers import Record
 from raftkv.server.tie_breakers.aws import S3Client
 from raftkv.server.tie_breakers.s3 import S3Object
+from tests.needs import needs
 from tests.server.tie_breakers.s3_server import configure_aws
 from tests.server.tie_breakers.test_record import SEALED, WON
 from tests.support import free_port, wait_for
@@ -23,7 +23,7 @@ from tests.support import free_port, wait_for
 WRITERS = 4
 WRITES = 20
 
-pytestmark = pytest.mark.skipif(shutil.which("minio") is None, reason="needs minio (conda-forge: minio-server)")
+pytestmark = needs("minio")
 
 
 @pytest.fixture

@@ -19,6 +19,7 @@ from raftkv.server.tie_breakers import Place, Record, Stored
 from raftkv.server.tie_breakers.etcd import EtcdKey
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import KEPT, SharedDirectory
+from tests.needs import needs
 from tests.server.process import Serving
 from tests.server.tie_breakers.s3_server import FakeS3
 from tests.support import free_port
@@ -31,7 +32,7 @@ Open = Callable[[int], Record]
 """Opens the record with this random ID. Each call stands for another member."""
 
 
-@pytest.fixture(params=["directory", "s3", "raftkv", "etcd"])
+@pytest.fixture(params=["directory", "s3", "raftkv", pytest.param("etcd", marks=needs("etcd"))])
 def open_record(request: pytest.FixtureRequest, tmp_path: Path) -> Open:
     def place(name: str) -> Place:
         match request.param:

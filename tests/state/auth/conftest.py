@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -27,9 +26,7 @@ def ours(servers: Servers) -> Iterator[Side]:
 
 
 @pytest.fixture
-def theirs(tmp_path: Path) -> Iterator[Side]:
-    if shutil.which("etcd") is None:
-        pytest.skip("etcd is not installed: nothing to compare with")
+def theirs(tmp_path: Path, needs_etcd: None) -> Iterator[Side]:
     with etcd_in(tmp_path) as endpoint:
         side = Side(endpoint)
         yield side

@@ -13,6 +13,7 @@ import raftkv
 import raftkv.aio
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.process import wait_until
+from tests.needs import needs
 from tests.server.grpc_api import Failed
 from tests.state.auth.signing_in import BOTH, PASSWORD, Side
 from tests.support import WAIT_S
@@ -27,7 +28,7 @@ def with_bob(side: Side) -> Side:
     return side
 
 
-@pytest.fixture(params=["ours", "theirs"])
+@pytest.fixture(params=["ours", pytest.param("theirs", marks=needs("etcd"))])
 def side(request: pytest.FixtureRequest) -> Side:
     return with_bob(request.getfixturevalue(request.param))
 

@@ -6,7 +6,6 @@ strace injects the faults below LMDB. Without strace these tests are skipped wit
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -14,12 +13,20 @@ from pathlib import Path
 import pytest
 
 from raftkv.state.machine import StateMachine
+from tests.needs import needs
 from tests.state.machine.support import apply, batch, everything, open_machine, put
+from tests.storage_faults.strace import require_strace
+
+pytestmark = needs("strace")
 
 COMMITTER = """
 import os, sys
 from pathlib import Path
 from tests.state.machine.support import batch, open_machine, put
+from tests.storage_faults.strace import require_strace
+from tests.needs import needs
+
+pytestmark = needs("strace")
 
 machine = open_machine(Path(sys.argv[1]))
 os.write(int(sys.argv[2]), b"r")
@@ -35,6 +42,10 @@ import os, sys
 from pathlib import Path
 from raftkv.state.machine import read_seal
 from tests.state.machine.support import open_machine
+from tests.storage_faults.strace import require_strace
+from tests.needs import needs
+
+pytestmark = needs("strace")
 
 snapshot = Path(sys.argv[1] + ".snapshot")
 machine = open_machine(Path(sys.argv[1]))
@@ -47,9 +58,7 @@ machine.close()
 
 def run_with_fault(script: str, state: Path, fault: str) -> tuple[int, str]:
     """Run a script on a state directory with strace's `inject=fault`. Returns its exit code and its output."""
-    strace = shutil.which("strace")
-    if strace is None:
-        pytest.skip("no strace to inject faults with")
+    strace = require_strace()
     reading, writing = os.pipe()
     with open(reading, "rb") as reports:
         command = [
@@ -69,12 +78,9 @@ def run_with_fault(script: str, state: Path, fault: str) -> tuple[int, str]:
         done = subprocess.run(command, pass_fds=[writing], capture_output=True, text=True, check=False)
         os.close(writing)
         reported = reports.read().decode()
-    if "ptrace" in done.stderr and "Operation not permitted" in done.stderr:
-        pytest.skip("tracing is not allowed here")
     return done.returncode, reported + done.stderr
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "call", [("pwrite64", 1), ("pwrite64", 9), ("pwrite64", 2), ("pwrite64", 16), ("fdatasync", 1), ("fdatasync", 5)]
 )
@@ -111,7 +117,6 @@ def test_a_failed_sync_never_counts_as_a_commit(tmp_path: Path, call: int) -> No
     machine.close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("call", "index"),
     [

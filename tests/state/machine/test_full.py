@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import DiskFullError
+from tests.needs import needs
 from tests.state.machine.support import US, apply, batch, compact, crash_and_reopen, everything, get, open_machine, put
 
 TINY_MAP = 1 << 20
@@ -85,6 +86,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", str(mount_point)], check=True)
 
 
+@needs("mount")
 def test_a_full_disk_is_reported_and_loses_no_commit(small_disk: Path) -> None:
     """The commit fails, the state stays readable, and the same commit succeeds once there is space."""
     ballast = small_disk / "ballast"
@@ -110,6 +112,7 @@ def test_a_full_disk_is_reported_and_loses_no_commit(small_disk: Path) -> None:
     machine.close()
 
 
+@needs("mount")
 def test_a_crash_on_a_full_disk_keeps_the_last_commit(small_disk: Path) -> None:
     machine = open_machine(small_disk / "state", map_bytes=1 << 26)
     apply(machine, put(b"a", b"first"))
@@ -125,6 +128,7 @@ def test_a_crash_on_a_full_disk_keeps_the_last_commit(small_disk: Path) -> None:
     machine.close()
 
 
+@needs("mount")
 def test_a_snapshot_that_does_not_fit_on_the_disk_leaves_no_file(small_disk: Path, tmp_path: Path) -> None:
     machine = open_machine(tmp_path / "state", map_bytes=1 << 26)
     apply(machine, *[put(b"k%d" % number, b"x" * 100_000) for number in range(60)])
@@ -137,6 +141,7 @@ def test_a_snapshot_that_does_not_fit_on_the_disk_leaves_no_file(small_disk: Pat
     machine.close()
 
 
+@needs("mount")
 def test_a_defragmentation_that_does_not_fit_on_the_disk_changes_nothing(small_disk: Path) -> None:
     machine = open_machine(small_disk / "state", map_bytes=1 << 26)
     apply(machine, *[put(b"k%d" % number, b"x" * 100_000) for number in range(25)])

@@ -6,7 +6,6 @@ Without etcd these tests are skipped with that reason. Of the response header on
 from __future__ import annotations
 
 import random
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -93,12 +92,9 @@ class Ours:
 
 
 @pytest.fixture(scope="module")
-def oracle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Oracle]:
-    etcd = shutil.which("etcd")
-    if etcd is None:
-        pytest.skip("no etcd on the PATH to compare with")
+def oracle(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[Oracle]:
     with LocalCluster.temporary(
-        nodes=1, proxy=False, command=[etcd], parent=tmp_path_factory.mktemp("etcd")
+        nodes=1, proxy=False, command=["etcd"], parent=tmp_path_factory.mktemp("etcd")
     ) as cluster:
         cluster.up()
         with grpc.insecure_channel(cluster.endpoint("n1")) as channel:

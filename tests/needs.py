@@ -1,0 +1,94 @@
+"""Programs of other projects that tests need, and the report of skipped tests. A plugin of pytest.
+
+`make test` uses none of these programs, so its result does not depend on what is installed. A test that needs one is
+marked with `needs`, or uses the fixture `needs_etcd`. Both move it to `make test-long`. There, a missing program skips
+the test, unless the environment variable CI is set, which makes it an error.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections import Counter
+from typing import NoReturn
+
+import pytest
+
+PACKAGES = {
+    "chromedriver": "Debian: chromium-driver",
+    "chromium": "Debian: chromium",
+    "curl": "Debian: curl",
+    "etcd": "Debian: etcd-server",
+    "etcdctl": "Debian: etcd-client",
+    "ip": "Debian: iproute2",
+    "micromamba": "https://mamba.readthedocs.io",
+    "minio": "conda-forge: minio-server",
+    "mkfs.ext4": "Debian: e2fsprogs",
+    "mount": "Debian: mount",
+    "node": "Debian: nodejs",
+    "npm": "Debian: npm",
+    "nsenter": "Debian: util-linux",
+    "openssl": "Debian: openssl",
+    "promtool": "Debian: prometheus",
+    "ps": "Debian: procps",
+    "strace": "Debian: strace",
+    "systemd-analyze": "Debian: systemd",
+    "unshare": "Debian: util-linux",
+}
+"""The source of each program."""
+
+_short_test: str | None = None
+"""The name of the running test, if it belongs to `make test`."""
+
+
+def needs(*programs: str) -> pytest.MarkDecorator:
+    """Mark a test, or one of its parameters, that runs these programs."""
+    assert set(programs) <= set(PACKAGES), f"add to PACKAGES: {set(programs) - set(PACKAGES)}"
+    return pytest.mark.needs(*programs)
+
+
+@pytest.fixture(scope="session")
+def needs_etcd() -> None:
+    """Has the effect of `needs("etcd")` on all tests that use it through another fixture."""
+    require("etcd")
+
+
+def require(program: str) -> str:
+    """Return the path of a program, or end the test because it is not installed."""
+    if _short_test is not None:
+        pytest.fail(f'{_short_test} runs {program}: mark it with needs("{program}")', pytrace=False)
+    return shutil.which(program) or missing(f"{program} is not installed ({PACKAGES[program]})")
+
+
+def missing(reason: str) -> NoReturn:
+    """End a test that lacks a program."""
+    if os.environ.get("CI"):
+        pytest.fail(f"{reason}; with CI set, no program may be missing", pytrace=False)
+    pytest.skip(reason)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "needs(*programs): runs programs of other projects; implies `long`")
+
+
+def pytest_itemcollected(item: pytest.Function) -> None:
+    if item.get_closest_marker("needs") or "needs_etcd" in item.fixturenames:
+        item.add_marker(pytest.mark.long)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    global _short_test
+    _short_test = None if item.get_closest_marker("long") else item.name
+    for mark in item.iter_markers("needs"):
+        for program in mark.args:
+            require(program)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Print one line for each reason of a skip, where pytest would print one for each test."""
+    skipped = terminalreporter.stats.get("skipped", [])
+    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
+    if reasons:
+        terminalreporter.section("skipped tests", yellow=True)
+    for reason, count in reasons.most_common():
+        terminalreporter.line(f"{count:5}  {reason}")
