@@ -31,6 +31,7 @@ ROWS: dict[int, set[str]] = {
         "net.client_tls",
         "net.grpc_messages",
         "net.connecting",
+        "net.s3",
     },
     1: {
         "disk",

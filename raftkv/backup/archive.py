@@ -27,7 +27,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from raftkv.backup.envelope import read_keys, unwrap, wrap
-from raftkv.backup.errors import BackupError, Damage, MissingKey
+from raftkv.backup.errors import BackupError, Damage, MissingKey, Undecryptable, Unreadable
 from raftkv.backup.places import Place, place_at
 from raftkv.daemon_call import DaemonCall
 from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Status, Timeline
@@ -132,11 +132,20 @@ class Archive:
     def close(self) -> None:
         self.place.close()
 
+    def has(self, name: str) -> bool:
+        try:
+            return self.place.get(name) is not None
+        except Unreadable:
+            return name in self.place.names(name.rpartition("/")[0])
+
     def content(self, name: str) -> bytes:
         data = self.place.get(name)
         if data is None:
             raise Damage(f"the object {name} is missing")
-        return unwrap(name, data, self._keys)
+        try:
+            return unwrap(name, data, self._keys)
+        except MissingKey as error:
+            raise Undecryptable(str(error)) from None
 
     def read(self, name: str, kind: type[M], timeline: Timeline | None = None) -> M:
         """Return the message in an object, which must belong to `timeline` if that is given."""
@@ -159,11 +168,11 @@ class Archive:
         """
         try:
             return self.read(timeline_name(number), Timeline)
-        except (Damage, MissingKey) as error:
+        except Damage as error:
             for base in sorted(self._numbers(f"{number:06d}/bases"), reverse=True):
-                with suppress(Damage, MissingKey):
+                with suppress(Damage):
                     timeline = self.read(base_name(number, base), Base).timeline
-                    if damage is not None and isinstance(error, Damage):
+                    if damage is not None and not isinstance(error, MissingKey):
                         damage.append(str(error))
                     return timeline
             raise
@@ -173,10 +182,14 @@ class Archive:
         numbers = self.timeline_numbers()
         has_expired = timeline.number < numbers.start
         for number in numbers if has_expired else [timeline.number]:
-            with suppress(Damage):
+            try:
                 ours = self.timeline(number)
-                if ours.id == timeline.id or (has_expired and _origin_of(ours) == _origin_of(timeline)):
-                    return True
+            except Damage as error:
+                if isinstance(error, Unreadable) and number == numbers[-1]:
+                    raise
+                continue
+            if ours.id == timeline.id or (has_expired and _origin_of(ours) == _origin_of(timeline)):
+                return True
         return False
 
     def segment(self, timeline: Timeline, number: int) -> Segment:
@@ -202,7 +215,8 @@ class Archive:
         """Store a new timeline that follows the one with the number `after`, and return it with its number and ID."""
         timeline = copy_of(timeline)
         timeline.number, timeline.id = after + 1, secrets.randbits(64) or 1
-        if not self.write(timeline_name(timeline.number), timeline):
+        name = timeline_name(timeline.number)
+        if not self.write(name, timeline) and self.read(name, Timeline).id != timeline.id:
             raise BackupError(f"another process has begun timeline {timeline.number} at the same time")
         return timeline
 
@@ -212,7 +226,7 @@ class Archive:
         timeline = self.timeline(number, damage)
         status = Status()
         try:
-            if self.place.get(status_name(number)) is not None:
+            if self.has(status_name(number)):
                 status = self.read(status_name(number), Status)
         except Damage as error:
             damage.append(str(error))
@@ -230,6 +244,8 @@ class Archive:
             try:
                 span = span.after(self.segment(timeline, last), last)
                 break
+            except MissingKey:
+                raise  # A process without the current key must not continue the timeline.
             except Damage as error:
                 damage.append(str(error))
         if bases and bases[-1].stamp.index >= span.stamp.index and bases[-1].stamp.end > span.stamp.end:
@@ -241,7 +257,10 @@ class Archive:
         numbers = self.timeline_numbers()
         if not numbers:
             raise BackupError(f"{self} contains no backup")
-        return list(in_parallel(self.span, numbers))
+        spans = list(in_parallel(self.span, numbers))
+        if isinstance(spans[-1], MissingKey) and not any(isinstance(span, Span) for span in spans):
+            raise spans[-1]
+        return spans
 
     def _numbers(self, folder: str, *, after: str = "") -> Iterator[int]:
         """Yield the numbers of the objects in a folder. Files of other programs are ignored."""

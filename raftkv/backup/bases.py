@@ -119,7 +119,7 @@ class BaseKeeper:
 
     def _look(self, span: Span) -> None:
         """Read the bases that were stored since the last call."""
-        while self._archive.place.get(base_name(span.number, self._count + 1)) is not None:
+        while self._archive.has(base_name(span.number, self._count + 1)):
             with suppress(Damage):  # The verification reports it.
                 self._board.base = self._archive.base(span.timeline, self._count + 1)
                 self._board.needs_base = False

@@ -10,11 +10,19 @@ class BackupError(RaftkvError):
 
 
 class Damage(BackupError):
-    """An object of the archive is missing or altered."""
+    """An object of the archive is missing, altered or unreadable. This stops only the work that needs the object."""
+
+
+class Unreadable(Damage):
+    """An object exists, but cannot be read, for example because of its permissions or its storage class."""
 
 
 class MissingKey(BackupError):
     """An object of the archive is encrypted with a key that was not given."""
+
+
+class Undecryptable(Unreadable, MissingKey):
+    """An `Archive` lacks the key of one object. Objects with other keys might be readable."""
 
 
 class Mismatch(BackupError):

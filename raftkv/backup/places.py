@@ -2,27 +2,35 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+import stat
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from queue import Empty, LifoQueue
 from typing import TYPE_CHECKING, Final, Protocol
 
-from raftkv.backup.errors import BackupError
+from raftkv.backup.errors import BackupError, Unreadable
 from raftkv.disk import link_draft, sync_directory, synced_draft
 from raftkv.errors import ConfigError, Unavailable
 
 if TYPE_CHECKING:
-    from raftkv.server.tie_breakers.aws import Response, S3Client
+    from raftkv.net.s3 import Response, S3Client
 
 DRAFTS: Final = ".drafts"
 DRAFT_AGE_MAX_S: Final = 3600.0
 S3_TIMEOUT_S: Final = 10.0
+UPLOAD_TIMEOUT_S: Final = 120.0
+"""For a large object. On a slow link, the response follows long after the last byte has gone into the socket's buffer."""
+LARGE_BYTES: Final = 256 << 10
+S3_ATTEMPTS: Final = 7
+"""If one request in 20 fails, one object in 10⁹ fails this often. The pauses add up to about 25 s."""
 OBJECT_BYTES_MAX: Final = 1 << 30
+_OF_ONE_FILE: Final = (errno.EACCES, errno.EPERM, errno.EIO, errno.EISDIR, errno.EBADMSG)
 _S3: Final = re.compile(r"s3://([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(.*))?")
 
 
@@ -33,10 +41,12 @@ class Place(Protocol):
         """Make the place ready for writes."""
 
     def get(self, name: str) -> bytes | None:
-        """Return an object; None if it does not exist."""
+        """Return an object; None if it does not exist. Raises Unreadable if the place works, except for this object."""
 
     def put(self, name: str, data: bytes, *, replaces: bool = False) -> bool:
-        """Store a whole object durably. Returns False if it exists, unless `replaces` is set."""
+        """Store a whole object durably. Returns False if it exists, unless `replaces` is set. The existing object can
+        be from an earlier attempt of this call.
+        """
 
     def delete(self, name: str) -> None:
         """Delete an object, if it exists."""
@@ -53,7 +63,7 @@ def place_at(address: str) -> Place:
     if (found := _S3.fullmatch(address)) and address.isprintable():
         return Bucket(found[1], (found[2] or "").strip("/"))
     path = address.removeprefix("file://") if address.startswith("file:///") else address
-    if not path or "://" in path or not path.isprintable():
+    if not path or "://" in path or path.lower().startswith("s3:") or not path.isprintable():
         shown = "the address" if "@" in address else repr(address)  # It might contain a password.
         raise ConfigError(f"{shown} is not an archive; allowed: a directory, or s3://BUCKET/NAME")
     return Directory(Path(path).absolute())
@@ -73,8 +83,9 @@ class Directory:
         some missing mounts. The others are found by `WorkDirectory.check_archive`, except at the first start.
         """
         with self._errors():
-            for directory in (self._root, self._root / DRAFTS):
-                _make_directory(directory)
+            _make_directory(self._root)
+            if _make_directory(self._root / DRAFTS):
+                self._give(Path(DRAFTS))
             for draft in (self._root / DRAFTS).iterdir():
                 with suppress(FileNotFoundError):
                     if draft.stat().st_mtime < time.time() - DRAFT_AGE_MAX_S:
@@ -87,12 +98,19 @@ class Directory:
             except FileNotFoundError:
                 self._root.stat()
                 return None
+            except OSError as error:
+                if error.errno not in _OF_ONE_FILE:
+                    raise
+                os.listdir(self._root)
+                raise Unreadable(f"the object {name} cannot be read: {error.strerror}") from None
 
     def put(self, name: str, data: bytes, *, replaces: bool = False) -> bool:
         path, draft = self._root / name, self._root / DRAFTS / uuid.uuid4().hex
         with self._errors(), synced_draft(draft, data, 0o600):
             for parent in reversed(Path(name).parents[:-1]):
-                _make_directory(self._root / parent)
+                if _make_directory(self._root / parent):
+                    self._give(parent)
+            self._give(draft.relative_to(self._root))
             if replaces:
                 draft.replace(path)
             is_stored = replaces or link_draft(draft, path)
@@ -123,18 +141,35 @@ class Directory:
     def close(self) -> None:
         """Does nothing, because no file stays open between calls."""
 
+    def _give(self, path: Path) -> None:
+        """Give a new file of root to the owner of the archive, who could not read it otherwise. No link is followed."""
+        if os.geteuid() or not (owner := self._root.stat()).st_uid:
+            return
+        with ExitStack() as opened, suppress(PermissionError):  # NFS can map root to another user.
+            opened.callback(os.close, found := os.open(self._root, os.O_RDONLY))
+            for part in path.parts:
+                flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+                opened.callback(os.close, found := os.open(part, flags, dir_fd=found))
+            if stat.S_ISDIR((status := os.fstat(found)).st_mode) or status.st_nlink == 1:
+                os.fchown(found, owner.st_uid, owner.st_gid)
+
     @contextmanager
     def _errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
-            raise BackupError(f"{self._root}: {error.strerror or error}") from error
+            is_named = isinstance(error, PermissionError) and error.filename and DRAFTS not in str(error.filename)
+            raise BackupError(f"{error.filename if is_named else self._root}: {error.strerror or error}") from error
 
 
-def _make_directory(path: Path) -> None:
-    with suppress(FileExistsError):
+def _make_directory(path: Path) -> bool:
+    """Create a directory. Returns False if it exists."""
+    try:
         path.mkdir(mode=0o700)
-        sync_directory(path.parent)
+    except FileExistsError:
+        return False
+    sync_directory(path.parent)
+    return True
 
 
 class Bucket:
@@ -143,8 +178,9 @@ class Bucket:
     def __init__(self, bucket: str, prefix: str) -> None:
         self._bucket = bucket
         self._prefix = f"{prefix}/" if prefix else ""
-        self._idle: LifoQueue[S3Client] = LifoQueue()
-        """One client for each thread that has used the bucket at the same time as others."""
+        self._idle: dict[float, LifoQueue[S3Client]] = {S3_TIMEOUT_S: LifoQueue(), UPLOAD_TIMEOUT_S: LifoQueue()}
+        """By timeout, one client for each thread that has used the bucket at the same time as others."""
+        self._has_responded = False
 
     def __str__(self) -> str:
         return f"s3://{self._bucket}/{self._prefix}".rstrip("/")
@@ -153,46 +189,57 @@ class Bucket:
         """Does nothing, because an operator creates the bucket."""
 
     def get(self, name: str) -> bytes | None:
-        response = self._call("get_object", (200, 404), Key=self._prefix + name)
+        with self._client() as client:
+            response = client.call("get_object", Bucket=self._bucket, Key=self._prefix + name)
+        if 400 <= response.status <= 500 and response.status not in (404, 429):
+            any(self.names("timelines"))  # This raises if the keys or the server are at fault.
+            raise Unreadable(f"the object {name} cannot be read: {response.refusal}")
+        self._check(response, (200, 404), f"cannot read {name}")
         return response.data if response.status == 200 else None
 
     def put(self, name: str, data: bytes, *, replaces: bool = False) -> bool:
         condition = {} if replaces else {"IfNoneMatch": "*"}
-        return self._call("put_object", (200, 412), Key=self._prefix + name, Body=data, **condition).status == 200
+        with self._client(is_upload=len(data) > LARGE_BYTES) as client:
+            response = client.call("put_object", Bucket=self._bucket, Key=self._prefix + name, Body=data, **condition)
+        self._check(response, (200, 412), f"cannot write {name}")
+        return response.status == 200
 
     def delete(self, name: str) -> None:
-        self._call("delete_object", (200, 204, 404), Key=self._prefix + name)
+        with self._client() as client:
+            response = client.call("delete_object", Bucket=self._bucket, Key=self._prefix + name)
+        self._check(response, (200, 204, 404), f"cannot delete {name}")
 
     def names(self, folder: str, *, after: str = "") -> Iterator[str]:
-        while True:
-            start = {"StartAfter": self._prefix + after} if after else {}
-            page = self._call("list_objects_v2", (200,), Prefix=f"{self._prefix}{folder}/", **start)
-            for key in page.names:
-                after = key.removeprefix(self._prefix)
-                yield after
-            if not page.is_truncated:
-                return
-            if not page.names:
-                raise BackupError(f"{self}: the server has returned an empty page of an unfinished list")
+        start = {"StartAfter": self._prefix + after} if after else {}
+        with self._client() as client:
+            for page in client.pages(Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/", **start):
+                self._check(page, (200,), f"cannot list {folder}")
+                yield from (key.removeprefix(self._prefix) for key in page.names)
 
     def close(self) -> None:
-        with suppress(Empty):
-            while True:
-                self._idle.get_nowait().close()
+        for idle in self._idle.values():
+            with suppress(Empty):
+                while True:
+                    idle.get_nowait().close()
 
-    def _call(self, operation: str, expected: tuple[int, ...], **parameters: object) -> Response:
-        from raftkv.server.tie_breakers.aws import S3Client  # botocore is slow to import.
+    @contextmanager
+    def _client(self, *, is_upload: bool = False) -> Iterator[S3Client]:
+        from raftkv.net.s3 import Limits, S3Client  # botocore is slow to import.
 
+        timeout_s = UPLOAD_TIMEOUT_S if is_upload else S3_TIMEOUT_S
         try:
-            client = self._idle.get_nowait()
+            client = self._idle[timeout_s].get_nowait()
         except Empty:
-            client = S3Client(lambda: None, timeout_s=S3_TIMEOUT_S, bytes_max=OBJECT_BYTES_MAX)
+            client = S3Client(limits=Limits(timeout_s=timeout_s, attempts=S3_ATTEMPTS, bytes_max=OBJECT_BYTES_MAX))
+        client.expects_server = self._has_responded
         try:
-            response = client.call(operation, Bucket=self._bucket, **parameters)
+            yield client
         except Unavailable as error:
             raise BackupError(f"{self}: {error}") from None
         finally:
-            self._idle.put(client)
+            self._idle[timeout_s].put(client)
+
+    def _check(self, response: Response, expected: tuple[int, ...], what: str) -> None:
+        self._has_responded = True
         if response.status not in expected or response.code == "NoSuchBucket":
-            raise BackupError(f"{self}: {operation}: HTTP status {response.status}, {response.code[:100]}")
-        return response
+            raise BackupError(f"{self}: {what}: {response.refusal}")

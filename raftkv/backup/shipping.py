@@ -14,7 +14,7 @@ from typing import Final
 
 from raftkv.backup.archive import Archive, Span, copy_of, segment_name, timeline_name
 from raftkv.backup.board import Board, Contact, Options, log
-from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.errors import BackupError, Damage, Unreadable
 from raftkv.backup.source import Gap, OtherHistory, Source, differ
 from raftkv.backup.times import shown
 from raftkv.backup.work_directory import Spool, WorkDirectory
@@ -66,7 +66,7 @@ class Shipper:
                     if time.monotonic() - looked_at > LOOK_S:
                         if self._archive.timeline(span.number).id != span.timeline.id:
                             return
-                        if self._archive.place.get(timeline_name(span.number + 1)) is not None:
+                        if self._archive.has(timeline_name(span.number + 1)):
                             receiver.is_wanted = False  # The spool is still shipped, because it might fill a gap.
                         looked_at = time.monotonic()
                     if (segment := self._spool.first(0 if is_last else READ_PAUSE_MAX_S)) is not None:
@@ -91,6 +91,8 @@ class Shipper:
             return self._begin(self._source.present(), 0, "the first backup")
         try:
             span = self._archive.span(numbers[-1])
+        except Unreadable:
+            raise
         except Damage as error:
             raise BackupError(f"{error}; continue with raftkv backup new-timeline") from None
         self._check_conditions(span.timeline)

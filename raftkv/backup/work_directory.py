@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.backup.archive import Archive
-from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.errors import BackupError, Damage, Unreadable
 from raftkv.backup.places import DRAFTS, Directory
 from raftkv.disk import sync_directory
 from raftkv.errors import ConfigError
@@ -65,6 +65,8 @@ class WorkDirectory:
         """Return the description of the standby database; None if there is no such database."""
         try:
             return self.files.read(NOTE, Standby)
+        except Unreadable as error:  # The standby might be intact, and must not be replaced.
+            raise BackupError(f"{self.path}: {error}") from None
         except Damage:
             return None
 

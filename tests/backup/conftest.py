@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -7,10 +8,12 @@ import pytest
 
 from raftkv.backup import process, source
 from raftkv.backup.archive import Archive
+from raftkv.backup.places import Directory
 from raftkv.cli.backup import restoring
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller
-from tests.backup.world import caller_at
+from tests.backup.make_archive import KEY
+from tests.backup.world import FORMAT_1, caller_at
 from tests.support import PROGRAM_S, WAIT_S
 
 
@@ -42,3 +45,12 @@ def caller(node: LocalCluster) -> Iterator[Caller]:
 @pytest.fixture
 def archive(tmp_path: Path) -> Archive:
     return Archive.at(str(tmp_path / "archive"))
+
+
+@pytest.fixture
+def own(tmp_path: Path) -> Archive:
+    """A copy of the archive `format-1`, with its key in the file `key`."""
+    (tmp_path / "key").write_text(KEY.hex())
+    archive = Archive(Directory(shutil.copytree(FORMAT_1, tmp_path / "own")), [KEY])
+    archive.place.prepare()
+    return archive

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
@@ -25,15 +24,7 @@ from raftkv.errors import Unavailable
 from raftkv.net.caller import Caller
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Stamp, Status, Timeline
 from tests.backup.make_archive import KEY
-from tests.backup.world import FORMAT_1, Result, caller_at, keys_at, raftkv
-
-
-@pytest.fixture
-def own(tmp_path: Path) -> Archive:
-    (tmp_path / "key").write_text(KEY.hex())
-    archive = Archive(Directory(shutil.copytree(FORMAT_1, tmp_path / "own")), [KEY])
-    archive.place.prepare()
-    return archive
+from tests.backup.world import Result, caller_at, keys_at, raftkv
 
 
 @pytest.fixture

@@ -222,10 +222,13 @@ def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str) 
     restored until they are older than --keep.
     """
     from raftkv.backup.archive import Archive
+    from raftkv.backup.errors import MissingKey
     from raftkv.backup.source import Source
 
     with closing(Archive.at(arguments[0], key_file)) as archive, caller_of(settings) as caller:
-        spans = archive.spans()  # This also checks the key.
+        spans = archive.spans()
+        if isinstance(spans[-1], MissingKey):
+            raise spans[-1]
         timeline = Source(caller).present()
         timeline.reason = "raftkv backup new-timeline"
         archive.place.prepare()

@@ -10,14 +10,21 @@ from typing import Final
 
 import click
 
-from raftkv.cli.exits import Failure
+from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.progress import Progress
 
 WORK_DIR: Final = "raftkv-standby"
 
+
+def _key_file(_context: click.Context, _option: click.Parameter, path: str | None) -> str:
+    if path == "":  # Usually a variable that is not set. A new archive would not be encrypted.
+        raise bad_arguments("--key-file is empty; allowed: the name of a file, or no --key-file")
+    return path or ""
+
+
 key_file_option = click.option(
     "--key-file",
-    default="",
+    callback=_key_file,
     metavar="FILE",
     envvar="RAFTKV_BACKUP_KEY_FILE",
     help="Keys of an encrypted archive, one per line, from `openssl rand -hex 32`. The first one encrypts.",

@@ -7,7 +7,6 @@
                                     └── shared_directory.py  numbered files; the version is the number
 
     opening        opens the record at an address (`raftkv.net.tie_breaker_address`)
-    aws            requests to S3, with botocore
 
 Every record has a unique name, which consists of the cluster's ID and a random ID. Many clusters can therefore store
 their tie-breaker records at the same address. A new record never uses the name of an abandoned record. Before a node

@@ -14,7 +14,7 @@ from raftkv.extras import how_to_install
 from raftkv.server.tie_breakers.record import Stored
 
 if TYPE_CHECKING:
-    from raftkv.server.tie_breakers.aws import Response, S3Client
+    from raftkv.net.s3 import Response, S3Client
 
 RIVAL_WAIT_S: Final = 1.0
 """In a race, a signed write waits at most this long for the other one."""
@@ -102,8 +102,9 @@ class S3Object:
     def _call(self, operation: str, **parameters: object) -> Response:
         try:
             if self._client is None:
-                from raftkv.server.tie_breakers.aws import S3Client
+                from raftkv.net.s3 import S3Client
 
+                # No retries: a repeated write could fail its own condition, and report a won election as lost.
                 self._client = S3Client(self._wait_for_rival)
             return self._client.call(operation, Bucket=self._bucket, **parameters)
         except ModuleNotFoundError as error:
@@ -119,8 +120,7 @@ class S3Object:
                 self._start.wait()
 
     def _refusal(self, response: Response, outcome: Outcome) -> Unavailable:
-        code = response.code[:100] if response.code and not response.code.isdigit() else "no reason given"
-        return self._error(f"HTTP status {response.status}, {code}", outcome)
+        return self._error(response.refusal, outcome)
 
     def _error(self, reason: str, outcome: Outcome) -> Unavailable:
         server = f" at {self._client.server}" if self._client is not None and self._client.server else ""

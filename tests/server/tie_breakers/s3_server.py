@@ -162,7 +162,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_response(status)
         for name, value in headers:
             self.send_header(name, value)
-        self.send_header("Content-Length", str(len(body)))
+        if "Content-Length" in dict(headers):  # The body breaks off.
+            self.close_connection = True
+        else:
+            self.send_header("Content-Length", str(len(body)))
         if stored is not None and self.command not in self.server.omits_etag:
             self.send_header("ETag", _etag(stored))
         self.end_headers()

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import Unavailable
+from raftkv.net.s3 import S3Client
 from raftkv.server.tie_breakers import Record
-from raftkv.server.tie_breakers.aws import S3Client
 from raftkv.server.tie_breakers.s3 import S3Object
 from tests.needs import needs
 from tests.server.tie_breakers.s3_server import configure_aws

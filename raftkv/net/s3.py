@@ -1,15 +1,19 @@
 """Sends requests to S3 with botocore, which finds the server and the credentials as the AWS command line does.
 
-Importing botocore and loading its description of S3 are slow, so this module is imported on first use, on the thread of
-a `Record`.
+Importing botocore and loading its description of S3 are slow, so this module is imported on first use. Each user
+chooses its own `Limits`: a tie-breaker needs a quick answer, and a backup needs any answer.
 """
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import io
 import logging
 import os
+import random
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cache
@@ -27,15 +31,30 @@ from raftkv.net.connect_reason import reason_of
 
 logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines contain session tokens and keys of roles.
 
-TIMEOUT_S: Final = 2.0
-"""Time limit for connecting, and for each wait for data. It also applies to requests that assume a role."""
-OBJECT_BYTES_MAX: Final = 64 * 1024
 DEFAULT_REGION: Final = "us-east-1"
 NO_CREDENTIALS: Final = (
     "no credentials for S3: allowed are $AWS_ACCESS_KEY_ID with $AWS_SECRET_ACCESS_KEY, ~/.aws/credentials, or a role"
 )
 _NOT_CONNECTED: Final = (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError)
 """The only errors that prove that nothing was sent. An error of TLS or of a proxy can also occur later."""
+_BUSY: Final = (409, 429)
+"""Statuses that botocore does not retry: a concurrent conditional write, and the rate limit of compatible servers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """How long a client tries.
+
+    Attributes:
+        timeout_s: for connecting, and for each wait for data. It also applies to requests that assume a role.
+        attempts: for each request. If the first attempt of a conditional write has succeeded without a response, the
+            next one fails its condition.
+        bytes_max: an object is cut off at this size.
+    """
+
+    timeout_s: float = 2.0
+    attempts: int = 1
+    bytes_max: int = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,40 +64,47 @@ class Response:
     Attributes:
         status: HTTP status.
         code: S3's name of the error, such as `NoSuchKey`.
+        message: the server's explanation of the error.
         data: content of the object.
         names: the objects in one page of a list.
-        is_truncated: whether the list has further pages.
     """
 
     status: int
     code: str = ""
+    message: str = ""
     etag: str = ""
     data: bytes = b""
     names: tuple[str, ...] = ()
-    is_truncated: bool = False
+
+    @property
+    def refusal(self) -> str:
+        """Describes an error in one line."""
+        code = self.code[:100] if self.code and not self.code.isdigit() else "no reason given"
+        message = "".join(filter(str.isprintable, " ".join(self.message.split())))[:200]
+        return f"HTTP status {self.status}, {code}" + (f": {message}" if message and not self.code.isdigit() else "")
 
 
 class S3Client:
-    """A client for one thread at a time, which never repeats a request that might have been executed.
+    """A client for one thread at a time. By default, it never repeats a request that might have been executed.
 
     botocore reads the AWS files only once, but temporary keys in them are replaced regularly. The client therefore
     starts anew whenever these files change.
 
     Args:
         before_put: called when a PUT is signed, directly before it is sent.
-        timeout_s: see `TIMEOUT_S`.
-        bytes_max: an object is cut off at this size.
+
+    Attributes:
+        expects_server: whether a refused connection is retried. Until a server has responded, it usually means that the
+            endpoint is wrong.
     """
 
-    def __init__(
-        self, before_put: Callable[[], None], *, timeout_s: float | None = None, bytes_max: int = OBJECT_BYTES_MAX
-    ) -> None:
-        self._timeout_s = timeout_s or TIMEOUT_S
-        self._bytes_max = bytes_max
+    def __init__(self, before_put: Callable[[], None] = lambda: None, limits: Limits | None = None) -> None:
+        self._limits = limits or Limits()
         self._before_put = before_put
         self._client: Any = None
         self._files: dict[str, bytes | None] = {}
         self._is_sent = False
+        self.expects_server = False
 
     def call(self, operation: str, **parameters: object) -> Response:
         """Call a method of botocore's client, such as `get_object`, and return the response, also if it is an error.
@@ -88,14 +114,31 @@ class S3Client:
         """
         self._is_sent = False
         try:
-            return _response_of(getattr(self._current(), operation)(**parameters), self._bytes_max)
+            if isinstance(body := parameters.get("Body"), bytes):
+                # Object Lock demands a checksum. Unlike the newer ones, all compatible servers accept this one.
+                parameters["ContentMD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+            return _response_of(getattr(self._current(), operation)(**parameters))
         except Exception as error:  # For bad settings and responses, botocore also raises KeyError, RuntimeError etc.
-            self.close()  # A server might close the connection if it has not read the request's body.
-            if self._is_sent and isinstance(error, exceptions.ClientError):
-                status = error.response["ResponseMetadata"]["HTTPStatusCode"]
-                return Response(status, code=error.response.get("Error", {}).get("Code") or "")
-            is_unknown = self._is_sent and not isinstance(error, _NOT_CONNECTED)
-            raise Unavailable(_reason(error), outcome=Outcome.UNKNOWN if is_unknown else Outcome.NOT_APPLIED) from None
+            return self._failed(error)
+
+    def pages(self, **parameters: object) -> Iterator[Response]:
+        """Yield the pages of a list of objects, which can be empty. An error is the last one. Raises like `call`."""
+        self._is_sent = False
+        try:
+            for page in self._current().get_paginator("list_objects_v2").paginate(**parameters):
+                if page.get("IsTruncated") and not page.get("NextContinuationToken"):
+                    raise ConfigError("the server has cut off a list without a continuation token")
+                yield _response_of(page)
+        except Exception as error:  # See `call`.
+            yield self._failed(error)
+
+    def _failed(self, error: Exception) -> Response:
+        self.close()  # A server might close the connection if it has not read the request's body.
+        if self._is_sent and isinstance(error, exceptions.ClientError):
+            status, found = error.response["ResponseMetadata"]["HTTPStatusCode"], error.response.get("Error", {})
+            return Response(status, code=found.get("Code") or "", message=found.get("Message") or "")
+        is_unknown = self._is_sent and (self._limits.attempts > 1 or not isinstance(error, _NOT_CONNECTED))
+        raise Unavailable(_reason(error), outcome=Outcome.UNKNOWN if is_unknown else Outcome.NOT_APPLIED) from None
 
     @property
     def server(self) -> str:
@@ -114,8 +157,9 @@ class S3Client:
             session = Session()
             paths = map(session.get_config_variable, ("config_file", "credentials_file"))
             self._files = {path: _content(path) for path in paths}
-            self._client = _client_of(session, self._timeout_s)
+            self._client = _client_of(session, self._limits)
             self._client.meta.events.register("before-send.s3", self._on_send)
+            self._client.meta.events.register_first("needs-retry.s3", self._on_attempt)
         return self._client
 
     def _on_send(self, request: Any, **_: object) -> None:
@@ -123,19 +167,39 @@ class S3Client:
         if request.method == "PUT":
             self._before_put()
 
+    def _on_attempt(
+        self, response: Any, attempts: int, caught_exception: Exception | None, **_: object
+    ) -> float | None:
+        """Return the pause before a retry that botocore would not make; None leaves the decision to it. The body of an
+        object is read here, because botocore's retries end with the headers.
+        """
+        if isinstance(caught_exception, exceptions.EndpointConnectionError) and not self.expects_server:
+            raise caught_exception
+        if response is None:
+            return None
+        http, parsed = response
+        pause_s = random.uniform(0, 2 ** (attempts - 1)) if attempts < self._limits.attempts else None
+        if "Body" in parsed:
+            try:
+                parsed["Body"] = io.BytesIO(_read(parsed["Body"], self._limits.bytes_max))
+            except Exception:  # botocore passes on some of urllib3's own errors.
+                if pause_s is None:
+                    raise
+                return pause_s
+        return pause_s if http.status_code in _BUSY else None
 
-def _client_of(session: Session, timeout_s: float) -> Any:
+
+def _client_of(session: Session, limits: Limits) -> Any:
     session.register_component("data_loader", _loader())
     # botocore ignores AWS_REGION, which the AWS command line prefers.
     region = os.environ.get("AWS_REGION") or session.get_config_variable("region") or DEFAULT_REGION
     session.set_config_variable("region", region)
     config = Config(
-        connect_timeout=timeout_s,
-        read_timeout=timeout_s,
-        # No retries: if the first attempt of a write succeeded, its retry would fail the condition, and a won election
-        # would be reported as lost. botocore still follows a redirect to the bucket's region, which is safe because the
-        # redirected request was not executed.
-        retries={"mode": "standard", "total_max_attempts": 1},
+        connect_timeout=limits.timeout_s,
+        read_timeout=limits.timeout_s,
+        # Even with one attempt, botocore follows a redirect to the bucket's region. That is safe, because the redirected
+        # request was not executed.
+        retries={"mode": "standard", "total_max_attempts": limits.attempts},
         # Many compatible servers reject the checksums that botocore adds by default.
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
@@ -176,18 +240,18 @@ def _content(path: str) -> bytes | None:
         return None
 
 
-def _response_of(parsed: dict[str, Any], bytes_max: int) -> Response:
-    data = b""
-    if "Body" in parsed:
-        with closing(parsed["Body"]) as body:
-            data = body.read(bytes_max)
-            if len(data) < bytes_max:
-                data += body.read(1)  # At the end of the data, botocore checks that the response was complete.
-    status = parsed["ResponseMetadata"]["HTTPStatusCode"]
+def _read(body: Any, bytes_max: int) -> bytes:
+    with closing(body):
+        data: bytes = body.read(bytes_max)
+        if len(data) < bytes_max:
+            data += body.read(1)  # At the end of the data, botocore checks that the response was complete.
+    return data
+
+
+def _response_of(parsed: dict[str, Any]) -> Response:
+    data = parsed["Body"].getvalue() if "Body" in parsed else b""
     names = tuple(one.get("Key", "") for one in parsed.get("Contents", ()))
-    return Response(
-        status, etag=parsed.get("ETag", ""), data=data, names=names, is_truncated=parsed.get("IsTruncated", False)
-    )
+    return Response(parsed["ResponseMetadata"]["HTTPStatusCode"], etag=parsed.get("ETag", ""), data=data, names=names)
 
 
 def _reason(error: Exception) -> str:
