@@ -7,7 +7,7 @@ STAMP := $(VENV)/.installed
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-all sim mutants check format bench nemesis year proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-all hunt coverage sim mutants check format bench nemesis year proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -37,6 +37,15 @@ test-long: compiled ## Run the other tests, which take minutes each or hundreds 
 
 test-all: compiled ## Run all tests
 	$(PYTEST) $(ARGS)
+
+hunt: compiled ## Run the tests of `make test` beside a busy loop on each processor, to find races: ROUNDS=3
+	$(BIN)/python -m tests.hunt --rounds $(or $(ROUNDS),3) -- $(PYTEST) -m "not long" $(ARGS)
+
+# The report is also written if tests fail: measuring slows everything down.
+coverage: compiled ## Show the lines that `make test` never runs, in any process; ARGS="-m ''" runs all tests
+	rm -rf .raftkv/coverage
+	$(BIN)/coverage run -m pytest -n $(WORKERS) --dist worksteal -m "not long" $(ARGS); tests=$$?; \
+	$(BIN)/coverage combine --quiet && $(BIN)/coverage report && $(BIN)/coverage html && exit $$tests
 
 SEEDS ?= 1000
 FIRST ?= 0

@@ -21,7 +21,6 @@ PACKAGES = {
     "etcd": "Debian: etcd-server",
     "etcdctl": "Debian: etcd-client",
     "ip": "Debian: iproute2",
-    "micromamba": "https://mamba.readthedocs.io",
     "minio": "conda-forge: minio-server",
     "mkfs.ext4": "Debian: e2fsprogs",
     "mount": "Debian: mount",
