@@ -159,6 +159,7 @@ def test_a_message_is_equal_after_encoding_and_decoding(cls: type[Any]) -> None:
     trip()
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None, database=None)
 @given(st.lists(st.one_of(*BY_CLASS.values()), max_size=4))
 def test_messages_in_a_frame_are_equal_after_encoding_and_decoding(messages: list[m.Message]) -> None:
@@ -196,6 +197,7 @@ def test_equal_memberships_have_equal_bytes() -> None:
     assert wire.encode_snapshot_meta(up) == wire.encode_snapshot_meta(down)
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None, database=None)
 @given(st.binary(max_size=80))
 def test_random_bytes_decode_to_a_valid_entry_or_raise_value_error(data: bytes) -> None:
@@ -207,6 +209,7 @@ def test_random_bytes_decode_to_a_valid_entry_or_raise_value_error(data: bytes) 
     assert entry.term > 0
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None, database=None)
 @given(st.one_of(*BY_CLASS.values()), st.data())
 def test_a_damaged_message_decodes_to_a_valid_one_or_raises_peer_error(message: m.Message, data: st.DataObject) -> None:

@@ -60,6 +60,7 @@ def test_a_time_restores_the_writes_before_it_and_none_after_it(
     assert keys_at(archive, tmp_path / "state", Target(time=moment)).header.revision == revision
 
 
+@pytest.mark.long
 def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller, tmp_path: Path) -> None:
     place = Unreliable(tmp_path / "archive")
     with backing_up(Archive(place), caller.endpoints, tmp_path / "work") as board:
@@ -77,6 +78,7 @@ def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller
     assert len(Archive(place).spans()) == 1
 
 
+@pytest.mark.long
 def test_two_processes_share_one_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "one") as one:
         wait_restored(one)
@@ -107,6 +109,7 @@ def test_the_spool_is_shipped_after_another_process_has_begun_a_timeline(
     assert archive.span(1).stamp.revision == revision
 
 
+@pytest.mark.long
 def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board, before := put(caller, "gap"))
@@ -154,6 +157,7 @@ def test_a_gap_during_the_upload_of_the_first_base_does_not_discard_it(
     assert faults_of(archive) == []
 
 
+@pytest.mark.long
 def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     options = {"base_every_s": 0.2, "verify_every_s": 0.1, "keep_s": 0.1}
     lease = caller.call(paths.LEASE_GRANT, TTL=600).ID
@@ -168,6 +172,7 @@ def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archi
     assert (keys_at(archive, tmp_path / "state").header.revision, faults_of(archive)) == (revision, [])
 
 
+@pytest.mark.long
 def test_damage_is_reported_and_a_new_base_makes_the_latest_state_restorable(
     caller: Caller, archive: Archive, tmp_path: Path
 ) -> None:

@@ -29,6 +29,7 @@ def status(raftkv, stopped):
     return json.loads(raftkv("data", "status", *stopped, "-w", "json").out)
 
 
+@pytest.mark.long
 def test_data_that_was_set_aside_is_listed_and_put_back_unchanged(raftkv, stopped):
     before = status(raftkv, stopped)
     assert (before["data"]["member"], before["data"]["revision"], before["set_aside"]) == ("default", 2, [])

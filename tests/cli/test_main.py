@@ -102,6 +102,7 @@ def test_get_with_count_only_prints_the_number(raftkv: Command, etcd: Etcd) -> N
     assert raftkv("--endpoints", etcd.endpoint, "get", "count/", "--prefix", "--count-only").out == b"2\n"
 
 
+@pytest.mark.long
 def test_an_unreachable_server_is_reported_with_the_reason(raftkv: Command, dead_endpoint: str) -> None:
     flags = ("--endpoints", dead_endpoint, "--dial-timeout", "300ms")
     outcome = raftkv(*flags, "put", "a", "b")

@@ -148,6 +148,7 @@ def test_a_command_whose_write_times_out_reports_an_unknown_outcome() -> None:
         assert refusal.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.long
 def test_every_unreachable_endpoint_is_named_with_its_reason(dead_endpoint: str) -> None:
     with (
         connection(dead_endpoint, "127.0.0.1:1") as servers,
@@ -198,6 +199,7 @@ def forget_logins(settings: Settings) -> None:
         other.call(paths.USER_CHANGE_PASSWORD, name="root", password="secret")
 
 
+@pytest.mark.long
 def test_a_command_signs_in_again_when_its_token_is_invalid(guarded: Settings) -> None:
     with caller_of(guarded) as servers:
         lease = servers.call(paths.LEASE_GRANT, TTL=60).ID
@@ -207,6 +209,7 @@ def test_a_command_signs_in_again_when_its_token_is_invalid(guarded: Settings) -
         assert servers.call(paths.PUT, PUT).header.revision == 2
 
 
+@pytest.mark.long
 def test_a_token_replaces_the_login(guarded: Settings) -> None:
     with caller_of(guarded) as servers:
         token = servers.call(paths.AUTHENTICATE, name="root", password="secret").token
@@ -217,6 +220,7 @@ def test_a_token_replaces_the_login(guarded: Settings) -> None:
         assert client.put(PUT.key, b"v").revision == 3
 
 
+@pytest.mark.long
 def test_a_watch_command_signs_in_again_when_its_token_is_invalid(guarded: Settings) -> None:
     with caller_of(guarded) as servers:
         servers.call(paths.PUT, PUT)

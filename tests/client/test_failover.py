@@ -257,6 +257,7 @@ async def test_a_client_that_was_itself_suspended_keeps_its_server(new_store: Ne
     assert (first.batches, second.batches) == ([1, 1], [])
 
 
+@pytest.mark.long
 async def test_a_client_with_a_busy_event_loop_leaves_a_silent_server(
     new_store: NewStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -294,6 +295,7 @@ async def test_a_write_that_times_out_after_it_was_sent_is_unknown(store: FakeSt
     assert read.value.outcome is Outcome.NOT_APPLIED
 
 
+@pytest.mark.long
 async def test_a_slow_read_is_retried_elsewhere_with_growing_delays(new_store: NewStore) -> None:
     stores = [await new_store() for _ in range(3)]
     for store in stores:
@@ -383,6 +385,7 @@ async def test_a_read_cancelled_by_a_closing_server_is_retried_elsewhere(new_sto
     assert item.text == "v"
 
 
+@pytest.mark.long
 @own_transport_only
 async def test_an_endpoint_whose_response_still_arrives_is_kept(tmp_path: Path) -> None:
     """On a slow network, the client requests pages that take a second, which is longer than `stall_s`."""

@@ -64,6 +64,7 @@ def test_a_lease_is_renewed_and_deletes_its_keys_at_the_end(endpoint: str) -> No
             kv.put("lease/c", "3", lease=lease)
 
 
+@pytest.mark.long
 def test_the_owner_of_a_lease_is_notified_when_it_is_revoked(endpoint: str) -> None:
     told: queue.Queue[raftkv.Lease] = queue.Queue()
     with raftkv.connect(endpoint) as kv:
@@ -88,6 +89,7 @@ def revoke(endpoint: str, lease_id: int) -> None:
     api.close()
 
 
+@pytest.mark.long
 def test_a_lease_is_lost_by_the_local_clock_without_a_server(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         server = servers.start().ready()
@@ -147,6 +149,7 @@ def test_granting_a_lease_without_a_server_times_out() -> None:
         kv.lease(10, timeout=0.3)
 
 
+@pytest.mark.long
 async def test_an_async_lease_is_granted_when_awaited_or_entered(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         told: list[raftkv.aio.AsyncLease] = []

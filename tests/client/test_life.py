@@ -242,6 +242,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_a_client_passed_to_another_process_connects_anew(node: str, tmp_path: Path) -> None:
     program = tmp_path / "spawning.py"
     program.write_text(SPAWNING)
@@ -453,6 +454,7 @@ assert answers == {"get": None, "put": True, "increment": 1}, answers
 """
 
 
+@pytest.mark.long
 async def test_operations_of_other_threads_survive_a_fork(
     new_store: Callable[..., Awaitable[FakeStore]],
 ) -> None:

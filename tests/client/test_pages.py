@@ -121,6 +121,7 @@ def test_pages_contain_every_key_exactly_once(bounds: dict[str, str]) -> None:
     assert found == list(wanted)
 
 
+@pytest.mark.long
 def test_reading_pages_does_not_count_all_remaining_keys_each_time() -> None:
     keys = [b"/pods/%06d" % number for number in range(5_000)]
     pages, counted, asked_for = Pages(calls.range_request(), page=25), 0, 0

@@ -83,6 +83,7 @@ def test_a_fork_waits_for_the_destructors_of_the_clients_thread() -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "waiting",
     [
@@ -387,6 +388,7 @@ for uses in (False, True):
 """
 
 
+@pytest.mark.long
 def test_a_client_can_be_garbage_collected_during_a_fork() -> None:
     """The garbage collector must not wait for a lock that is held for the fork. This runs in a process of its own
     because gRPC objects of other tests would not survive the fork.
@@ -443,12 +445,14 @@ with raftkv.connect(sys.argv[1]) as kv:
 """
 
 
+@pytest.mark.long
 def test_a_fork_waits_for_a_slow_lookup() -> None:
     command = [sys.executable, "-c", SLOW_LOOKUP, f"localhost:{free_port()}"]
     done = subprocess.run(command, timeout=60, capture_output=True, text=True, check=False)
     assert done.stdout == "0\n", done.stderr
 
 
+@pytest.mark.long
 def test_a_fork_while_a_client_looks_up_a_host_name_does_not_hang() -> None:
     # The program's own thread might still run, of which Python warns from 3.12 on.
     command = [sys.executable, "-Wignore::DeprecationWarning", "-c", RESOLVING, f"localhost:{free_port()}"]

@@ -176,6 +176,7 @@ def test_a_watch_continues_in_parent_and_child_after_a_fork(node: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.long
 async def test_a_slow_watch_gets_every_event_and_blocks_no_other(node: str) -> None:
     async with raftkv.aio.connect(node, timeout=60) as kv, kv.watch(prefix="slow/") as slow:
         await asyncio.gather(*(kv.put(f"slow/{number}", bytes(1000)) for number in range(15_000)))
@@ -197,6 +198,7 @@ def test_a_watch_continues_after_its_server_restarted(tmp_path: Path) -> None:
             assert [events.next(timeout=20).events[0].key for _ in range(2)] == [b"r/1", b"r/2"]
 
 
+@pytest.mark.long
 def test_an_idle_watch_survives_a_compaction_and_a_restart(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         flags = ("--listen-client-urls", f"http://127.0.0.1:{servers.ports(1)[0]}")
@@ -233,6 +235,7 @@ def test_an_idle_watch_leaves_a_hung_server() -> None:
             cluster.resume(name)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("patient_connections")
 def test_a_watch_leaves_a_server_that_does_not_answer_other_calls() -> None:
     """The server hangs until the end of the test."""

@@ -163,6 +163,7 @@ async def test_a_watch_ends_after_an_exception_in_its_task(store: FakeStore) -> 
         await eventually(lambda: store.watching == 0)
 
 
+@pytest.mark.long
 async def test_a_garbage_collected_sync_watch_ends(store: FakeStore) -> None:
     def wait(kv: raftkv.Client) -> None:
         for _ in range(5):

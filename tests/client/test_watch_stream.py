@@ -62,6 +62,7 @@ async def test_a_refused_watch_leaves_the_others_alone(endpoint: str) -> None:
         assert await values(kept, 1) == [1]
 
 
+@pytest.mark.long
 async def test_a_watch_that_is_not_read_holds_up_no_other(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """And has everything, once and in order, when it is read."""
     monkeypatch.setattr(watch_task, "BUFFER_BYTES_MAX", 200_000)
@@ -122,6 +123,7 @@ async def test_a_progress_request_survives_the_server_that_had_it(
         assert second.watching == 1
 
 
+@pytest.mark.long
 async def test_watches_continue_together_when_their_server_fails(new_store: NewStore) -> None:
     first, second = await new_store(), await new_store()
     async with raftkv.aio.connect([first.address, second.address]) as kv:
@@ -132,6 +134,7 @@ async def test_watches_continue_together_when_their_server_fails(new_store: NewS
         await eventually(lambda: (second.watching, second.watch_streams) == (100, 1))
 
 
+@pytest.mark.long
 async def test_a_watch_that_is_replayed_does_not_hold_up_a_quiet_one(node: str) -> None:
     async with raftkv.aio.connect(node, timeout=WAIT_S) as kv, kv.watch("quiet") as quiet:
         first = (await kv.put("long", "0")).revision

@@ -29,6 +29,7 @@ def is_written(kv: raftkv.Client) -> bool:
     return True
 
 
+@pytest.mark.long
 def test_a_member_compacts_before_its_history_fills_the_quota(home: Path) -> None:
     with raftkv.member(home, linger=0, flags=[QUOTA]) as kv:
         revisions = [kv.put("report", VALUE).revision for _ in range(15)]

@@ -72,6 +72,7 @@ def test_a_member_keeps_its_data_and_ends_with_its_block(home: Path) -> None:
         assert kv.get("config/mode").text == "blue"
 
 
+@pytest.mark.long
 async def test_an_asynchronous_application_has_a_member(home: Path) -> None:
     async with raftkv.aio.member(home, linger=0) as kv:
         await kv.put("config/mode", "blue")
@@ -80,6 +81,7 @@ async def test_an_asynchronous_application_has_a_member(home: Path) -> None:
     assert not member_of(home).alive
 
 
+@pytest.mark.long
 def test_workers_share_a_member_that_outlives_the_one_that_started_it(home: Path, applications: Applications) -> None:
     first = applications.start(WORKER, home, 5)
     assert first.line() == "ready"
@@ -93,6 +95,7 @@ def test_workers_share_a_member_that_outlives_the_one_that_started_it(home: Path
     assert member_of(home) == member
 
 
+@pytest.mark.long
 def test_a_killed_member_is_started_again_by_one_of_the_workers(home: Path, applications: Applications) -> None:
     workers = [applications.start(WORKER, home, 0) for _ in range(3)]
     assert [worker.line() for worker in workers] == ["ready"] * 3
@@ -147,6 +150,7 @@ def test_flags_that_are_not_words_are_refused(home: Path, flags: str | list[str]
         raftkv.member(home, flags=flags)
 
 
+@pytest.mark.long
 def test_a_member_with_other_settings_is_shared_with_a_warning(home: Path, caplog: pytest.LogCaptureFixture) -> None:
     with raftkv.member(home, linger=0):
         raftkv.member(home, linger=0).close()
@@ -167,6 +171,7 @@ def test_a_directory_that_others_can_open_is_refused_if_it_has_other_files(home:
         raftkv.member(home)
 
 
+@pytest.mark.long
 def test_a_member_with_a_long_path_stays_reachable_when_temporary_files_are_deleted(home: Path) -> None:
     directory = home / ("long-" * 20)
     with raftkv.member(directory, linger=0) as first:
@@ -234,6 +239,7 @@ def test_a_forked_process_keeps_the_member_running(home: Path, applications: App
     assert application.ask() == "2"
 
 
+@pytest.mark.long
 def test_a_member_that_is_closed_during_a_fork_is_not_started_again(home: Path, applications: Applications) -> None:
     application = applications.start(CLOSING_DURING_FORK, home)
 
@@ -241,6 +247,7 @@ def test_a_member_that_is_closed_during_a_fork_is_not_started_again(home: Path, 
     assert not member_of(home).alive
 
 
+@pytest.mark.long
 def test_after_sigterm_a_member_waits_until_locks_are_released(home: Path, applications: Applications) -> None:
     """Service managers send the signal to all processes at once."""
     worker = applications.start(WORKER, home, 10 * PROGRAM_S)
@@ -272,6 +279,7 @@ def test_on_other_systems_the_error_names_the_variable_for_a_cluster(
         raftkv.member(home)
 
 
+@pytest.mark.long
 def test_a_forgotten_client_lets_the_member_end(home: Path) -> None:
     clients = [raftkv.member(home, linger=0)]
     member = member_of(home)
@@ -319,6 +327,7 @@ sys.stdin.readline()
 """
 
 
+@pytest.mark.long
 def test_a_member_can_be_closed_after_two_threads_have_forked_at_once(home: Path, applications: Applications) -> None:
     application = applications.start(FORKING_TWICE, home)
 
@@ -338,6 +347,7 @@ def test_the_ttl_of_a_key_runs_while_the_member_is_stopped(home: Path) -> None:
         assert [item.name for item in kv.range()] == ["owner", "session/ann"]
 
 
+@pytest.mark.long
 def test_a_member_that_is_killed_during_its_start_is_started_again(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,8 @@ from pathlib import Path
 from urllib.error import URLError
 from urllib.request import Request, urlopen
 
+import pytest
+
 from tests.support import free_port, wait_for
 
 EXAMPLE = Path(__file__).parents[2] / "docs/examples/web_application.py"
@@ -30,6 +32,7 @@ def is_up(port: int) -> bool:
     return True
 
 
+@pytest.mark.long
 def test_two_processes_of_the_web_application_have_the_same_settings(home: Path) -> None:
     ports = [free_port(), free_port()]
     processes = [

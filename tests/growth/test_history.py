@@ -13,6 +13,7 @@ from tests.growth.cost import RATIO_MAX, growth
 from tests.state.mvcc.support import apply_delete
 
 
+@pytest.mark.long
 def test_reading_one_deletion_of_many_keys_takes_linear_time(tmp_path_factory: pytest.TempPathFactory) -> None:
     def prepare(keys: int) -> Callable[[], object]:
         store = Store(tmp_path_factory.mktemp("store"), map_bytes=64 << 20)

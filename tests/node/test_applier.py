@@ -157,6 +157,7 @@ def test_a_change_of_members_is_reported(bench: Bench) -> None:
     assert not bench.next(Applied).members_changed
 
 
+@pytest.mark.long
 def test_applied_entries_are_committed_after_a_while(bench: Bench) -> None:
     bench.applier.apply([batch(1, put(b"key"))])
     assert bench.next(Applied).index == 1
@@ -228,6 +229,7 @@ def rests(bench: Bench) -> bool:
     return is_free
 
 
+@pytest.mark.long
 def test_a_put_is_acknowledged_at_once_by_an_idle_node(bench: Bench) -> None:
     for index in (1, 2, 3):
         assert rests(bench)
@@ -324,6 +326,7 @@ def test_a_large_put_is_acknowledged_at_once_and_applied_on_the_thread(bench: Be
     assert ran_on != [threading.get_ident()]
 
 
+@pytest.mark.long
 def test_a_node_stops_if_a_result_differs_from_its_early_ack(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.applier.apply([batch(1, put(b"a"))])
     bench.next(Applied)
@@ -337,6 +340,7 @@ def test_a_node_stops_if_a_result_differs_from_its_early_ack(bench: Bench, monke
     assert "batch 2 was acknowledged with" in str(bench.next(Failed).error)
 
 
+@pytest.mark.long
 def test_a_node_stops_if_an_acknowledged_put_is_not_applied(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.applier.apply([batch(1, put(b"a"), sequence=1)])
     bench.next(Applied)

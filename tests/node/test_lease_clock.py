@@ -36,6 +36,7 @@ async def applied(this: Member, *several: store_pb2.Command) -> None:
     assert not any(isinstance(answer, RequestError) for answer in answers), answers
 
 
+@pytest.mark.long
 async def test_the_clock_is_written_only_while_there_are_leases(tmp_path: Path) -> None:
     async with member(tmp_path, config=QUICK) as only:
         await only.leads()
@@ -117,6 +118,7 @@ async def test_the_next_leader_continues_the_clock(tmp_path: Path) -> None:
         assert [advance.now_ms for advance in told] == sorted(advance.now_ms for advance in told)
 
 
+@pytest.mark.long
 async def test_a_deposed_leader_expires_no_lease(tmp_path: Path) -> None:
     """Cut off, it counts on, but what it says is never committed; the others renew with the new leader."""
     async with cluster(tmp_path) as members:

@@ -106,6 +106,7 @@ async def test_a_lost_answer_of_the_record_is_found_by_reading_it(tmp_path: Path
         await eventually(lambda: members[2].raft.role is RoleName.LEADER)
 
 
+@pytest.mark.long
 async def test_a_pair_serves_as_soon_as_the_record_can_be_reached_again(tmp_path: Path) -> None:
     record = Record()
     async with pair(tmp_path, record) as members:
@@ -156,6 +157,7 @@ async def test_the_record_is_written_once_per_term(tmp_path: Path, monkeypatch: 
         assert members[1].raft.term == record.writes == 1
 
 
+@pytest.mark.long
 async def test_a_read_only_record_is_asked_less_and_less_often_until_it_can_be_written(tmp_path, caplog):
     record = Record()
     async with pair(tmp_path, record) as members:

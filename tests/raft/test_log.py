@@ -30,6 +30,7 @@ def logs(draw: st.DrawFn) -> tuple[Log, list[Entry], int, int]:
     return Log(base_index=base_index, base_term=base_term, entries=entries), entries, base_index, base_term
 
 
+@pytest.mark.long
 @given(logs(), st.integers(0, 30))
 def test_term_at_agrees_with_a_list(given_log: tuple[Log, list[Entry], int, int], index: int) -> None:
     log, entries, base_index, base_term = given_log
@@ -50,6 +51,7 @@ def test_search_by_term_agrees_with_a_scan(given_log: tuple[Log, list[Entry], in
     assert log.last_index_of_term_at_most(index, term) == expected
 
 
+@pytest.mark.long
 @given(logs(), st.integers(1, 200), st.data())
 def test_slices_are_cut_by_bytes_but_never_empty(
     given_log: tuple[Log, list[Entry], int, int], bytes_max: int, data: st.DataObject

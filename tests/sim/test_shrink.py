@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 
+import pytest
+
 from tests.sim.known_bugs import BUGS, planted
 from tests.sim.mutants import hunt
 from tests.sim.schedule import Schedule
@@ -11,6 +13,7 @@ from tests.sim.shrink import shrink
 from tests.sim.tiers import Failure, run_seed
 
 
+@pytest.mark.long
 def test_a_shrunk_schedule_still_fails_with_fewer_faults() -> None:
     known = next(known for known in BUGS if known.name == "second_vote_in_a_term")
     caught = hunt(known)

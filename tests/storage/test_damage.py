@@ -75,6 +75,7 @@ def flips(size: int) -> Iterator[tuple[int, int]]:
     return ((offset, 1 << bit) for offset in range(size) for bit in range(8))
 
 
+@pytest.mark.long
 def test_every_flipped_bit_before_the_last_record_is_detected() -> None:
     log = Written()
     whole, before_last = log.ends[-1], log.ends[-2]

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -83,6 +84,7 @@ class Life:
         assert (self.wal.last_index, self.wal.last_term) == (self.model.last_index, self.model.last_term)
 
 
+@pytest.mark.long
 @settings(max_examples=250, deadline=None, database=None)
 @given(lives, st.sampled_from((512, 700, 4096)), st.integers(0, 2))
 def test_a_random_life_of_the_log_equals_a_list(steps: list[tuple[str, int]], segment_bytes: int, spares: int) -> None:

@@ -60,6 +60,7 @@ def test_leader_never_returns_a_cut_off_node() -> None:
             c.heal()
 
 
+@pytest.mark.long
 def test_breaking_nodes_without_naming_them_is_refused() -> None:
     with raftkv.testing.cluster(1) as c:
         for breaking in (c.kill, c.stop, c.pause, c.resume):

@@ -42,6 +42,7 @@ def test_commands_and_library_accept_every_type_of_key(key_type: str, tmp_path: 
         assert command("--endpoints", url, "--cacert", str(own.cert), "get", "soup").stdout == "soup\nhot\n"
 
 
+@pytest.mark.long
 def test_commands_and_library_trust_the_cas_named_in_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

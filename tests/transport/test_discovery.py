@@ -111,6 +111,7 @@ async def test_the_accepting_side_knows_why_a_peer_cannot_connect(tmp_path: Path
         await eventually(lambda: two.transport.links()[1] == "connection refused")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gone", [0, 1], ids=["the one who dials", "the one who is dialed"])
 async def test_a_removed_member_gets_queued_messages_and_then_its_removal(tmp_path: Path, gone: int) -> None:
     async with peers(tmp_path, 2) as both:
@@ -201,6 +202,7 @@ async def test_a_connected_member_gets_changes_and_snapshots_at_any_of_its_peer_
         assert (await two.transport.forward_change(1, CHANGE, 5.0)).removed == [5]
 
 
+@pytest.mark.long
 async def test_a_connected_member_is_not_asked_at_a_peer_url_that_does_not_respond(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with peers(tmp_path, 2) as (one, two):
@@ -281,6 +283,7 @@ async def test_members_whose_histories_begin_to_differ_disconnect_and_both_repor
         assert one.transport.links()[2] == "another history"
 
 
+@pytest.mark.long
 async def test_a_node_with_a_quorum_verifies_members_named_by_a_caller(
     tmp_path: Path,
 ) -> None:
@@ -296,6 +299,7 @@ async def test_a_node_with_a_quorum_verifies_members_named_by_a_caller(
         await eventually(lambda: one.transport.links().keys() == {2, 3})
 
 
+@pytest.mark.long
 async def test_a_partitioned_node_uses_unverified_members(tmp_path: Path) -> None:
     async with peers(tmp_path, 2) as (one, two):
         one.applied(1, [one, two])  # Whom two does not know yet.
@@ -308,6 +312,7 @@ async def test_a_partitioned_node_uses_unverified_members(tmp_path: Path) -> Non
         await eventually(lambda: one.forgotten == [4])
 
 
+@pytest.mark.long
 async def test_an_unverified_peer_cannot_refuse_a_member(tmp_path: Path) -> None:
     async with peers(tmp_path, 3) as (one, two, three):
         one.applied(1, [one, Absent(4)])

@@ -116,6 +116,7 @@ def unpacked_or_none(frame):
         return None
 
 
+@pytest.mark.long
 @settings(max_examples=500, deadline=None, database=None, derandomize=True)
 @given(st.sampled_from(PACKED), st.lists(st.tuples(st.integers(0, 50), st.sampled_from([0, 1, 2, 5, 127, 128, 255]))))
 def test_a_damaged_packed_message_is_accepted_only_if_protobuf_accepts_its_message(message, changes):

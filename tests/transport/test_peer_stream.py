@@ -204,6 +204,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streams, "KEEPALIVE_S", 0.5)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("impatient")
 async def test_a_stream_to_a_silent_peer_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with peers(tmp_path) as (one, two):

@@ -234,6 +234,7 @@ async def test_a_peer_that_does_not_support_the_cluster_version_is_refused(tmp_p
         assert not refuser.received
 
 
+@pytest.mark.long
 async def test_a_refused_peer_may_disconnect_early(tmp_path: Path) -> None:
     """The node that refuses reads a file after the peer's Hello. Writing to the stream that has ended meanwhile must
     not stop the node.
@@ -437,6 +438,7 @@ async def test_an_unknown_peer_is_refused_with_the_reason(tmp_path: Path, hello:
         assert reason in await call.details()
 
 
+@pytest.mark.long
 async def test_a_caller_without_a_hello_is_refused(tmp_path: Path) -> None:
     async with peers(tmp_path) as (_, two), grpc.aio.insecure_channel(f"127.0.0.1:{two.port}") as channel:
         call = channel.stream_stream(STREAM_PATH)()
@@ -593,6 +595,7 @@ async def takes_all_and_never_answers(chunks: AsyncIterator[peer_pb2.SnapshotChu
     await asyncio.get_running_loop().create_future()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("receive", "limits"),
     [

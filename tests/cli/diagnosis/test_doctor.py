@@ -187,6 +187,7 @@ def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) 
     assert b"rack 1" in outcome.out
 
 
+@pytest.mark.long
 def test_doctor_fails_with_exit_code_2_if_no_node_answers(raftkv: Command, dead_endpoint: str) -> None:
     outcome = raftkv("--endpoints", dead_endpoint, "doctor")
 

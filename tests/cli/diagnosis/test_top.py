@@ -30,6 +30,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.long
 def test_top_runs_on_a_terminal_until_ctrl_c(cluster: LocalCluster) -> None:
     ours, theirs = pty.openpty()
     command = [sys.executable, "-m", "raftkv", "--endpoints", cluster.endpoint("n2"), "top", "--interval", "100ms"]

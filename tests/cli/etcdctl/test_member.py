@@ -212,6 +212,7 @@ def start_when_added(cluster: LocalCluster, name: str, endpoints: str) -> None:
     cluster.start([name])
 
 
+@pytest.mark.long
 def test_member_replace_removes_nothing_if_the_new_member_is_refused(cluster: LocalCluster, raftkv: Command) -> None:
     one, two, _ = cluster.names
     endpoints = ",".join(cluster.endpoints.values())
@@ -231,6 +232,7 @@ def test_member_replace_removes_nothing_if_the_new_member_is_refused(cluster: Lo
     assert len(listed(raftkv, endpoints)) == 3
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="only Linux has a file that is always full")
 def test_member_replace_finishes_although_its_output_cannot_be_written(cluster: LocalCluster, raftkv: Command) -> None:
     endpoints = ",".join(cluster.endpoints.values())
@@ -244,6 +246,7 @@ def test_member_replace_finishes_although_its_output_cannot_be_written(cluster: 
     assert len(listed(raftkv, endpoints)) == 3
 
 
+@pytest.mark.long
 def test_member_replace_removes_nothing_if_there_are_too_many_learners(cluster: LocalCluster, raftkv: Command) -> None:
     endpoints = ",".join(cluster.endpoints.values())
     with connect(endpoints) as kv:
@@ -263,6 +266,7 @@ def test_member_replace_removes_nothing_if_there_are_too_many_learners(cluster: 
             kv.remove_member(learner.id)
 
 
+@pytest.mark.long
 def test_member_replace_in_a_cluster_of_two_needs_a_learner(raftkv: Command) -> None:
     with LocalCluster.temporary(nodes=2, proxy=False) as pair:
         pair.up()

@@ -33,6 +33,7 @@ def enter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
             yield enter
 
 
+@pytest.mark.long
 def test_the_demo_prompt_runs_commands_until_exit(enter: Enter) -> None:
     output = enter("put greeting 'hello world'", "get greeting", "del greeting", "exit", "get greeting")
 
@@ -48,6 +49,7 @@ def test_the_demo_prompt_measures_the_outage_after_a_kill(enter: Enter) -> None:
     assert re.search(r"all [\d,]+ acknowledged writes are there", output)
 
 
+@pytest.mark.long
 def test_the_demo_prompt_reports_each_mistake_in_one_line(enter: Enter) -> None:
     output = enter("", "dance", "put a", "kill", "kill n9", "get 'unclosed", "help")
 

@@ -55,6 +55,7 @@ def test_a_period_is_done_by_one_of_several_processes(kv: raftkv.Client, name: s
     assert sorted(seen) == seen
 
 
+@pytest.mark.long
 async def test_a_periodic_job_of_an_asyncio_client_is_a_coroutine(endpoint: str, name: str) -> None:
     ran = asyncio.Event()
     async with raftkv.aio.connect(endpoint) as kv:
@@ -235,6 +236,7 @@ def test_a_closed_client_refuses_a_periodic_job(node):
         kv.every(1, print)
 
 
+@pytest.mark.long
 async def test_a_job_that_awaits_a_cancelled_task_is_repeated(endpoint: str, name: str) -> None:
     attempts: asyncio.Queue[int] = asyncio.Queue()
 
@@ -249,6 +251,7 @@ async def test_a_job_that_awaits_a_cancelled_task_is_repeated(endpoint: str, nam
         assert [await attempts.get() for _ in range(2)] == [1, 2]
 
 
+@pytest.mark.long
 def test_a_job_that_exits_is_repeated(kv: raftkv.Client, name: str) -> None:
     write_state(kv, name, attempt=1, is_done=True)
     attempts: queue.Queue[int] = queue.Queue()
@@ -297,6 +300,7 @@ def test_a_run_whose_code_was_not_executed_is_not_done(
     assert "the job has returned <" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_run_that_returns_a_coroutine_without_awaiting_it_is_repeated(endpoint: str, name: str) -> None:
     attempts: asyncio.Queue[int] = asyncio.Queue()
 
@@ -308,6 +312,7 @@ async def test_a_run_that_returns_a_coroutine_without_awaiting_it_is_repeated(en
         assert [await attempts.get() for _ in range(2)] == [1, 2]
 
 
+@pytest.mark.long
 async def test_a_job_that_blocks_the_event_loop_is_reported(
     node: str, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -369,6 +374,7 @@ def test_a_run_that_is_done_stays_done_if_the_client_is_closed(kv: raftkv.Client
     assert state_of(kv, name).is_done
 
 
+@pytest.mark.long
 def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
     may_end = threading.Event()
 
@@ -379,6 +385,7 @@ def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog
     assert f"run {name}@" in caplog.text
 
 
+@pytest.mark.long
 def test_the_leader_of_a_schedule_is_logged_once(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "raftkv.jobs")
     runs: queue.Queue[raftkv.Run] = queue.Queue()

@@ -71,6 +71,7 @@ def test_a_child_can_do_a_job_in_a_block_of_its_own(node: str) -> None:
     assert output_of(CHILD_ENTERS_THE_BLOCK, node) == ["0"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("end", "status"), [("sys.exit(3)", "3"), ("pass", "0"), ("raise OSError", "1")])
 def test_a_child_that_leaves_a_periodic_job_exits_and_does_not_end_the_run(node: str, end: str, status: str) -> None:
     assert output_of(CHILD_RETURNS_FROM_A_RUN.format(end=end), node) == [status, "False"]

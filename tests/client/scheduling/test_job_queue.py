@@ -293,6 +293,7 @@ def test_a_job_is_lost_when_its_claim_is_deleted(kv: raftkv.Client, name: str) -
         job.done()
 
 
+@pytest.mark.long
 def test_a_job_that_outlasts_its_lease_can_finish_if_no_other_worker_took_it(node: str, name: str) -> None:
     with raftkv.connect(node) as kv:
         queue = kv.queue(name, ttl=2)
@@ -313,6 +314,7 @@ def error_of(job: raftkv.Job) -> str:
     return str(raised.value)
 
 
+@pytest.mark.long
 def test_a_thread_loses_its_job_at_the_time_limit(
     kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -99,6 +99,7 @@ async def test_a_cancelled_worker_returns_its_job_at_once(endpoint: str, name: s
         assert (await queue.get(timeout=WAIT_S)).attempt == 2
 
 
+@pytest.mark.long
 def test_get_waits_for_a_job(kv: raftkv.Client, name: str) -> None:
     with pytest.raises(raftkv.DeadlineExceeded, match="no job in"):
         kv.queue(name).get(timeout=0.5)
@@ -175,6 +176,7 @@ def test_a_job_that_fails_is_tried_again_later(kv: raftkv.Client, name: str, cap
     assert queue.get(timeout=WAIT_S).attempt == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["fail", "die"])
 def test_a_job_is_set_aside_after_five_attempts(
     kv: raftkv.Client, name: str, end: str, caplog: pytest.LogCaptureFixture

@@ -47,6 +47,7 @@ def test_a_local_cluster_of_three_has_one_leader_and_serves_requests(make_cluste
     assert wait_until(lambda: leading(cluster) == [cluster.leader()], WAIT_S)
 
 
+@pytest.mark.long
 def test_nodes_reach_each_other_when_http_proxy_is_set(
     make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -61,6 +62,7 @@ def test_nodes_reach_each_other_when_http_proxy_is_set(
         assert client.get("key").text == "value"
 
 
+@pytest.mark.long
 def test_a_killed_leader_is_replaced_and_can_be_restarted(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(nodes=3)
     leader = cluster.up()
@@ -74,6 +76,7 @@ def test_a_killed_leader_is_replaced_and_can_be_restarted(make_cluster: MakeClus
     assert isinstance(answer_of(cluster, leader), NodeAnswer)
 
 
+@pytest.mark.long
 def test_a_paused_node_does_not_answer_until_it_is_resumed(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     cluster.start()
@@ -88,6 +91,7 @@ def test_a_paused_node_does_not_answer_until_it_is_resumed(make_cluster: MakeClu
     assert isinstance(resumed.answer, NodeAnswer)
 
 
+@pytest.mark.long
 def test_a_stopped_node_has_its_data_after_a_restart(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     cluster.start()
@@ -104,6 +108,7 @@ def test_a_stopped_node_has_its_data_after_a_restart(make_cluster: MakeCluster) 
     assert after.term > before.term
 
 
+@pytest.mark.long
 def test_a_process_that_exits_by_itself_is_reported_as_crashed(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     cluster.start()
@@ -195,6 +200,7 @@ def test_a_foreign_state_file_is_named_in_the_error(tmp_path: Path) -> None:
         LocalCluster.load(tmp_path)
 
 
+@pytest.mark.long
 def test_clusters_started_at_the_same_time_use_different_ports(make_cluster: MakeCluster, tmp_path: Path) -> None:
     clusters = [make_cluster(directory=tmp_path / str(number)) for number in range(4)]
 
@@ -208,6 +214,7 @@ def test_clusters_started_at_the_same_time_use_different_ports(make_cluster: Mak
     assert len({port for cluster in clusters for port in cluster.state.ports}) == 8
 
 
+@pytest.mark.long
 def test_a_port_in_use_is_named_and_no_node_is_started(make_cluster: MakeCluster, tmp_path: Path) -> None:
     first = make_cluster()
     first.start()
@@ -240,6 +247,7 @@ def test_a_reused_process_id_in_the_state_file_is_never_killed(make_cluster: Mak
         stranger.kill()
 
 
+@pytest.mark.long
 def test_another_process_can_control_a_cluster_after_its_creator_exited(tmp_path: Path) -> None:
     """Every command of ``cluster/local.py`` is a separate process."""
     directory = tmp_path / "cluster"
@@ -261,6 +269,7 @@ def test_another_process_can_control_a_cluster_after_its_creator_exited(tmp_path
     assert processes_with(TOKEN_VARIABLE, token) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_nodes_end_when_the_parent_process_is_killed(tmp_path: Path, number: signal.Signals) -> None:
     script = (
@@ -281,6 +290,7 @@ def test_nodes_end_when_the_parent_process_is_killed(tmp_path: Path, number: sig
     assert wait_until(lambda: list(tmp_path.iterdir()) == [], WAIT_S)
 
 
+@pytest.mark.long
 def test_a_cluster_stopped_with_keep_data_starts_again_with_its_data(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     cluster.start()
@@ -308,6 +318,7 @@ def test_stopping_a_cluster_leaves_foreign_files_in_its_directory(make_cluster: 
     assert [path.name for path in cluster.directory.iterdir()] == ["notes.txt"]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not KNOWS_PEER_DIAL, reason="etcd cannot dial its peers through a proxy")
 def test_a_cut_off_leader_is_replaced_and_becomes_a_follower_after_healing(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(nodes=3, proxy=True)

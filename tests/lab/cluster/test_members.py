@@ -13,6 +13,7 @@ from raftkv.lab.errors import LabError
 from tests.support import WAIT_S
 
 
+@pytest.mark.long
 def test_a_node_can_be_replaced_by_a_new_member(tmp_path: Path) -> None:
     with LocalCluster.create(tmp_path / "cluster", proxy=False, with_reaper=True) as cluster:
         cluster.up()
@@ -31,6 +32,7 @@ def test_a_node_can_be_replaced_by_a_new_member(tmp_path: Path) -> None:
             assert item.text == "there"
 
 
+@pytest.mark.long
 def test_replacing_the_only_member_is_refused_and_it_keeps_running(tmp_path: Path) -> None:
     with LocalCluster.create(tmp_path / "cluster", nodes=1, proxy=False, with_reaper=True) as cluster:
         cluster.up()

@@ -40,6 +40,7 @@ def shown(console: Console) -> str:
     return console.file.getvalue()
 
 
+@pytest.mark.long
 def test_the_demo_passes_and_leaves_no_process_and_no_file(scratch: Path, console: Console) -> None:
     status = demo.run(console, command=SERVER_COMMAND, proxy=KNOWS_PEER_DIAL)
 
@@ -71,6 +72,7 @@ def test_an_interrupted_demo_leaves_no_process_and_no_file(scratch: Path, number
     assert wait_until(lambda: list(scratch.iterdir()) == [], WAIT_S)
 
 
+@pytest.mark.long
 def test_the_demo_restarts_a_crashed_node_but_not_a_killed_one(
     make_cluster: MakeCluster,
 ) -> None:

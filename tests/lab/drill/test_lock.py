@@ -36,6 +36,7 @@ async def test_a_second_drill_is_refused_and_names_the_first(client: aio.AsyncCl
     assert await client.get(KEY) is None
 
 
+@pytest.mark.long
 async def test_the_lock_of_a_drill_that_died_is_taken_over(client: aio.AsyncClient) -> None:
     dead = DrillLock(client, renew_s=3600.0)
     await dead.take()
@@ -49,6 +50,7 @@ async def test_the_lock_of_a_drill_that_died_is_taken_over(client: aio.AsyncClie
     assert await client.get(KEY) is None
 
 
+@pytest.mark.long
 async def test_a_drill_stops_when_it_loses_its_lock(client: aio.AsyncClient) -> None:
     lock = DrillLock(client, renew_s=0.05)
     await lock.take()
@@ -61,6 +63,7 @@ async def test_a_drill_stops_when_it_loses_its_lock(client: aio.AsyncClient) -> 
     await lock.give_back()
 
 
+@pytest.mark.long
 async def test_only_one_of_two_drills_started_together_runs(
     client: aio.AsyncClient, cluster: LocalCluster, run: Run
 ) -> None:

@@ -42,6 +42,7 @@ def test_acknowledged_writes_are_read_back(traffic: Traffic) -> None:
     assert verdict.acknowledged == traffic.counts.acknowledged >= 50
 
 
+@pytest.mark.long
 def test_demo_traffic_reports_a_lost_write(one_node: LocalCluster, traffic: Traffic) -> None:
     """A check that never fails proves nothing."""
     traffic.start()
@@ -57,6 +58,7 @@ def test_demo_traffic_reports_a_lost_write(one_node: LocalCluster, traffic: Traf
     assert verdict.lost == [f"{PREFIX}{7:09}", f"{PREFIX}{9:09}"]
 
 
+@pytest.mark.long
 def test_demo_traffic_reports_a_foreign_write(one_node: LocalCluster, traffic: Traffic) -> None:
     with raftkv.connect(one_node.endpoint("n1")) as client:
         client.put(f"{PREFIX}intruder", "x")
@@ -64,6 +66,7 @@ def test_demo_traffic_reports_a_foreign_write(one_node: LocalCluster, traffic: T
     assert traffic.read_back().intruders == [f"{PREFIX}intruder"]
 
 
+@pytest.mark.long
 def test_writes_during_an_outage_count_as_unknown_or_refused(one_node: LocalCluster) -> None:
     with Traffic([one_node.endpoint("n1")], writers=4, timeout_s=0.3) as traffic:
         traffic.start()
@@ -85,6 +88,7 @@ def not_acknowledged(traffic: Traffic) -> int:
     return traffic.counts.unknown + traffic.counts.refused
 
 
+@pytest.mark.long
 def test_the_write_rate_counts_recently_acknowledged_writes(traffic: Traffic) -> None:
     traffic.start()
     acknowledge(traffic, 30)

@@ -7,6 +7,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -120,6 +121,7 @@ def rename(operation: Operation, prefix: str) -> Operation:
     return replace(operation, args=args, result=result)  # type: ignore[arg-type]
 
 
+@pytest.mark.long
 def test_checking_ten_thousand_operations_takes_seconds() -> None:
     operations = long_history(random.Random(1))
     assert len(operations) == 10_000

@@ -34,6 +34,7 @@ def conversations(draw: st.DrawFn) -> list[tuple[int | None, bool, list[tuple[by
     return draw(st.lists(block, min_size=1, max_size=20))
 
 
+@pytest.mark.long
 @given(conversations())
 def test_hpack_blocks_decode_to_the_encoded_headers(
     conversation: list[tuple[int | None, bool, list[tuple[bytes, bytes, bool]]]],

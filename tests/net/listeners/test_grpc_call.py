@@ -134,6 +134,7 @@ async def test_a_response_of_a_stream_can_be_sent_in_pieces() -> None:
     assert responses == [b"before", b"".join(pieces), b"after"]
 
 
+@pytest.mark.long
 async def test_two_thousand_idle_connections_are_closed_and_block_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listener, "SILENCE_S", 1.0)
     with ExitStack() as connections:

@@ -392,6 +392,7 @@ async def test_slowly_sent_http_headers_get_no_extra_time() -> None:
                 break  # The server has closed the connection just as another byte arrived.
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_short_times")
 async def test_an_http_response_has_no_timeout() -> None:
     async def answer(exchange: Exchange) -> None:

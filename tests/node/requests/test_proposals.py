@@ -182,6 +182,7 @@ async def test_a_large_txn_counts_with_its_operations() -> None:
     assert keys_of(held.next_batch()) == [b"a", b"b"]
 
 
+@pytest.mark.long
 async def test_a_full_queue_refuses_requests_until_there_is_room() -> None:
     held = Proposals(7, 3)
     half = bytes(QUEUE_BYTES_MAX // 2)

@@ -9,6 +9,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from raftkv.pb import store_pb2
 from raftkv.raft import RoleName
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
@@ -16,6 +18,7 @@ from raftkv.state.machine import MemberTable
 from tests.support import WAIT_S
 
 
+@pytest.mark.long
 async def test_a_member_reports_a_tie_breaker_that_does_not_respond() -> None:
     """The caller would otherwise treat it as a member that does not run."""
     keeper = TieBreakerKeeper(cluster_id=7, table=lambda: MemberTable(()), is_ready=lambda: True)

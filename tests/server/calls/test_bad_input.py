@@ -189,6 +189,7 @@ def test_a_key_may_be_as_large_as_a_request(node: Api, size: int) -> None:
     assert node.kv(rpc_pb2.TxnRequest(compare=[Compare(key=key, version=0)])).succeeded
 
 
+@pytest.mark.long
 def test_request_limits_follow_the_flags(servers: Servers) -> None:
     api = Api(servers.start("--max-request-bytes", "2000", "--max-txn-ops", "2").ready().endpoint)
 
@@ -202,6 +203,7 @@ def test_request_limits_follow_the_flags(servers: Servers) -> None:
     api.close()
 
 
+@pytest.mark.long
 def test_a_database_over_its_quota_refuses_puts_but_not_deletes(servers: Servers) -> None:
     """No lease can be granted either, but existing leases are still renewed."""
     api = Api(servers.start("--quota-backend-bytes", str(2 * MEGABYTE)).ready().endpoint)

@@ -111,6 +111,7 @@ def test_a_compressed_grpc_request_is_accepted(api: Api) -> None:
     assert (kv.value, kv.version) == (request.value, 2)
 
 
+@pytest.mark.long
 def test_a_request_that_is_too_large_after_decompression_is_refused(api: Api) -> None:
     put = api.channel.unary_unary("/etcdserverpb.KV/Put")
     request = rpc_pb2.PutRequest(key=b"compressed", value=bytes(100 * MEGABYTE)).SerializeToString()
@@ -137,6 +138,7 @@ def health_watch(api: Api, service: str = "") -> Any:
     return watch(health_pb2.HealthCheckRequest(service=service), timeout=20.0, wait_for_ready=True)
 
 
+@pytest.mark.long
 def test_a_grpc_health_watch_reports_that_the_node_stops(servers: Servers) -> None:
     serving = servers.start().ready()
     api = Api(serving.endpoint)

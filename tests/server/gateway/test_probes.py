@@ -39,6 +39,7 @@ def test_an_unknown_health_check_is_not_found(ours: Http, path: str) -> None:
     assert ours.get(path).status == 404
 
 
+@pytest.mark.long
 def test_a_node_without_a_quorum_is_live_but_not_ready(servers: Servers) -> None:
     (port,) = servers.ports(1)
     url = f"http://127.0.0.1:{port}"

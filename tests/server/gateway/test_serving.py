@@ -59,12 +59,14 @@ def test_an_http_port_in_use_stops_the_start_with_one_line(
     assert refused == f"{flag}: cannot listen on {first.url}: Address already in use"
 
 
+@pytest.mark.long
 def test_one_port_for_two_listeners_is_refused(servers: Servers) -> None:
     url = "http://127.0.0.1:7"
     line = servers.run("--listen-client-http-urls", url, "--listen-metrics-urls", url).refusal(code=2)
     assert line.startswith(f"--listen-metrics-urls: {url} is taken by --listen-client-http-urls")
 
 
+@pytest.mark.long
 def test_a_stopping_node_ends_json_streams_with_an_error(servers: Servers) -> None:
     serving, (http, second, metrics) = started(servers)
     body = json.dumps({"create_request": {"key": b64(b"k")}})

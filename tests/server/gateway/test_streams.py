@@ -77,6 +77,7 @@ def test_a_json_stream_with_an_invalid_first_request_is_refused_as_by_etcd(both:
     assert both.post("/v3/watch", text).status == 500
 
 
+@pytest.mark.long
 def test_a_json_stream_ends_at_its_deadline_with_an_error(ours: Http) -> None:
     """etcd usually does the same, but sometimes returns code 2 because of a race."""
     lines = ours.lines("/v3/watch", create(b"stream/short"), 2, {"Grpc-Timeout": "1S"})
@@ -143,6 +144,7 @@ def watchers(http: Http) -> float:
     return float(line.split()[1])
 
 
+@pytest.mark.long
 def test_a_json_watch_keeps_all_events_for_a_slow_client(ours: Http) -> None:
     """24 MB are put while the client sleeps. The socket and the limits of the watch bound what is buffered."""
     count, value = 60, b"x" * 400_000

@@ -102,6 +102,7 @@ def test_an_invalid_drill_request_of_the_page_is_refused_with_the_reason(
     assert (status, json.loads(text)["message"]) == (400, message)
 
 
+@pytest.mark.long
 def test_an_open_page_does_not_delay_the_stop_of_its_node(cluster: LocalCluster) -> None:
     host, _, port = cluster.endpoint("n3").rpartition(":")
     with socket.create_connection((host, int(port)), timeout=20) as watching:

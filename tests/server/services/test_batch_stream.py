@@ -222,6 +222,7 @@ async def test_the_number_of_batches_in_progress_on_a_stream_is_limited() -> Non
     assert numbers == set(range(UNDER_WAY_MAX + 2))
 
 
+@pytest.mark.long
 async def test_a_client_that_reads_a_long_response_slowly_stays_connected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatch, "STALLED_S", 1.0)
     work, address = Work(), f"127.0.0.1:{free_port()}"

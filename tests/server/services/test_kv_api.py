@@ -291,6 +291,7 @@ def test_one_txn_may_delete_a_key_twice(beside: Beside) -> None:
     beside.both(beside.all())
 
 
+@pytest.mark.long
 def test_a_long_key_can_be_put_when_all_members_support_it() -> None:
     key = b"k" * 600
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:

@@ -151,6 +151,7 @@ def test_a_node_with_a_leader_reports_that_it_is_serving(node: Api) -> None:
     wait_for(lambda: health_of(node) == health_pb2.HealthCheckResponse.SERVING)
 
 
+@pytest.mark.long
 def test_a_node_without_a_quorum_reports_that_it_is_not_serving(servers: Servers) -> None:
     api = Api(servers.alone_of_three().ready().endpoint)
 

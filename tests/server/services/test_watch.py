@@ -214,6 +214,7 @@ def test_a_watch_that_requires_a_leader_ends_when_the_leader_is_lost() -> None:
         api.close()
 
 
+@pytest.mark.long
 def test_watches_do_not_delay_the_stop_of_a_node(servers: Servers) -> None:
     server = servers.start().ready()
     api = Api(server.endpoint)
@@ -226,6 +227,7 @@ def test_watches_do_not_delay_the_stop_of_a_node(servers: Servers) -> None:
     assert server.strange_lines == []
 
 
+@pytest.mark.long
 def test_too_many_watches_of_one_connection_are_refused_with_the_limit(servers: Servers) -> None:
     api = Api(servers.start("--max-watches-per-connection", "50").ready().endpoint)
     with watching(api) as stream:

@@ -61,6 +61,7 @@ async def test_a_new_cluster_beside_the_records_of_other_clusters_does_not_wait(
     await wait_for_earlier_cluster(config, pytest.fail)
 
 
+@pytest.mark.long
 async def test_a_node_does_not_create_a_cluster_that_has_a_record_until_the_record_is_deleted(
     config: ServerConfig, tmp_path: Path
 ) -> None:
@@ -74,6 +75,7 @@ async def test_a_node_does_not_create_a_cluster_that_has_a_record_until_the_reco
         await check
 
 
+@pytest.mark.long
 async def test_a_node_waits_while_the_tie_breaker_cannot_be_read(config: ServerConfig, tmp_path: Path) -> None:
     """After a power cut, the file server may start later than the node."""
     check, reason = await waiting(config)

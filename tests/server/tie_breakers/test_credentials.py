@@ -24,6 +24,7 @@ def opened(address: str, **files: Path) -> Record:
     return open_record(address, cluster_id=7, record_id=1, credentials=Credentials.of(config))
 
 
+@pytest.mark.long
 async def test_a_record_behind_tls_needs_the_certificates(servers: Servers, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "ca")
     cert, key = authority.issue("node", hosts=["127.0.0.1"])
@@ -40,6 +41,7 @@ async def test_a_record_behind_tls_needs_the_certificates(servers: Servers, tmp_
     assert await record.read() == RECORD
 
 
+@pytest.mark.long
 async def test_a_record_in_a_cluster_with_users_needs_a_login(
     servers: Servers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

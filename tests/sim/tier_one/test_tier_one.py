@@ -33,6 +33,7 @@ def test_equal_seeds_produce_equal_traces() -> None:
     assert results[0] == Run(13).run(), "looking at a run changed it"
 
 
+@pytest.mark.long
 def test_a_seed_produces_the_same_trace_in_another_process() -> None:
     here = Run(13).run()
     script = "from tests.sim.tier_one.run import Run; print(Run(13).run().fingerprint)"

@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import grpc
+import pytest
 
 from raftkv.errors import USER_NAME_EMPTY
 from raftkv.pb import auth_pb2, rpc_pb2
@@ -24,6 +25,7 @@ def with_certificate(ca: Authority, endpoint: str, name: str) -> Side:
     return side
 
 
+@pytest.mark.long
 def test_the_common_name_of_a_certificate_is_the_user_but_not_for_json(servers: Servers, tmp_path: Path) -> None:
     """CVE-2018-16886, GHSA-h6xx-pmxh-3wgp: etcd's gateway gave all its clients the permissions of its own
     certificate.

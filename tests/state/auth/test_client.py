@@ -46,6 +46,7 @@ def test_a_client_has_the_permissions_of_its_user(side: Side) -> None:
             watch.next(timeout=20)
 
 
+@pytest.mark.long
 async def test_watches_and_get_many_work_with_limited_permissions(side: Side) -> None:
     def in_threads() -> None:
         with raftkv.connect(side.api.endpoint, **BOB, timeout=WAIT_S) as kv:
@@ -64,6 +65,7 @@ async def test_watches_and_get_many_work_with_limited_permissions(side: Side) ->
         assert list(await akv.get_many(["bob/1", "bob/2"])) == ["bob/1", "bob/2"]
 
 
+@pytest.mark.long
 def test_a_client_signs_in_again_when_its_token_is_invalid(side: Side) -> None:
     with raftkv.connect(side.api.endpoint, **BOB, timeout=WAIT_S) as kv, kv.watch(prefix="bob/") as watch:
         kv.put("bob/1", "before")
@@ -79,6 +81,7 @@ def test_a_client_signs_in_again_when_its_token_is_invalid(side: Side) -> None:
         assert {event.item.text for event in seen} == {"after"}
 
 
+@pytest.mark.long
 def test_a_wrong_password_is_an_immediate_error(side: Side) -> None:
     with (
         raftkv.connect(side.api.endpoint, user="bob", password="wrong", timeout=60) as kv,
@@ -88,6 +91,7 @@ def test_a_wrong_password_is_an_immediate_error(side: Side) -> None:
     assert refused.value.outcome is raftkv.Outcome.NOT_APPLIED
 
 
+@pytest.mark.long
 def test_a_login_is_read_from_the_environment_and_passed_to_child_processes(
     ours: Side, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +112,7 @@ def cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.long
 def test_clients_stay_signed_in_through_a_failover(cluster: LocalCluster) -> None:
     leader = cluster.wait_for_leader()
     others = [name for name in cluster.endpoints if name != leader]

@@ -115,6 +115,7 @@ def add_user(root: Side, name: str) -> None:
     assert not isinstance(root.auth("UserGrantRole", user=name, role=name), Failed)
 
 
+@pytest.mark.long
 def test_a_watch_with_a_certificate_continues_when_authentication_is_enabled(
     certified: Callable[[str], Side],
 ) -> None:
@@ -133,6 +134,7 @@ def test_a_watch_with_a_certificate_continues_when_authentication_is_enabled(
         assert "permission denied" in stream.created(b"eve").cancel_reason
 
 
+@pytest.mark.long
 def test_a_watch_stream_from_before_its_user_was_added_accepts_watches(certified: Callable[[str], Side]) -> None:
     root, bob = certified("root"), certified("bob")
     root.add_role("bob", (b"bob/", b"bob0", BOTH))

@@ -209,6 +209,7 @@ def test_the_flag_takes_every_duration_of_go_and_warns_of_unknown_options(
     assert "unknown options are ignored: color" in caplog.text
 
 
+@pytest.mark.long
 def test_a_jwt_is_invalid_after_its_user_changed(servers: Servers, tmp_path: Path) -> None:
     private, public = key_files(tmp_path, "ES256")
     flag = f"jwt,sign-method=ES256,pub-key={public},priv-key={private},ttl=5m"

@@ -76,6 +76,7 @@ def test_a_command_with_a_login_works_without_a_quorum(
     assert (code, text in shown.out) == (exit_code, True), shown
 
 
+@pytest.mark.long
 def test_a_python_client_with_a_login_reads_without_a_quorum(survivor: Side, tmp_path: Path) -> None:
     with raftkv.connect(survivor.api.endpoint, **ROOT, timeout=10) as kv:
         assert kv.get("soup", serializable=True).text == "hot"
@@ -171,6 +172,7 @@ class Quorum:
             raise Unavailable(NO_LEADER)
 
 
+@pytest.mark.long
 async def test_a_member_that_is_without_a_quorum_for_too_long_refuses_every_login() -> None:
     quorum, now = Quorum(), [0.0]
     users = table_of(switching_on())

@@ -228,6 +228,7 @@ def test_leases_and_their_clock_survive_a_restart_and_a_snapshot(tmp_path: Path)
     other.close()
 
 
+@pytest.mark.long
 def test_leases_are_correct_after_the_database_map_had_to_grow(tmp_path: Path) -> None:
     """Uncommitted entries are applied again from the start, including those of leases."""
     small, large = (open_machine(tmp_path / name, map_bytes=size) for name, size in (("s", 1 << 20), ("l", 1 << 26)))

@@ -34,6 +34,7 @@ def converted(data: bytes, directory: Path) -> Store:
     return Store(directory / "state", map_bytes=1 << 20)
 
 
+@pytest.mark.long
 @settings(SEEDED, max_examples=60)
 @given(st.dictionaries(st.sampled_from([b"a", b"b", b"c", b"d"]), RECORDS), st.integers(2, 6))
 def test_every_shape_of_tree_yields_its_records_in_order(buckets, fanout):
@@ -45,6 +46,7 @@ def test_every_shape_of_tree_yields_its_records_in_order(buckets, fanout):
             assert list(found.records(name)) == sorted(buckets.get(name, {}).items())
 
 
+@pytest.mark.long
 @settings(SEEDED, max_examples=300)
 @given(
     st.lists(

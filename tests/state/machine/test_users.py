@@ -178,6 +178,7 @@ def test_predicted_responses_to_puts_respect_permissions(machine: StateMachine) 
     assert machine.apply(entries, wanted=US)[0] == told[0]
 
 
+@pytest.mark.long
 def test_adding_a_user_costs_about_the_same_whatever_their_number(machine: StateMachine) -> None:
     def add(first: int, count: int) -> float:
         began = time.process_time()

@@ -46,6 +46,7 @@ def pages_of(path, requests):
     return [data[number * PAGE_BYTES : (number + 1) * PAGE_BYTES] for request in requests for number in request]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", [1, 500])
 def test_the_leaves_of_the_keys_are_fetched(tmp_path, requests, step):
     path = written(tmp_path, lambda number: (b"value %05d" % number).ljust(PAGE_BYTES // 10))
@@ -68,6 +69,7 @@ def test_the_first_pages_of_large_values_are_fetched(tmp_path, requests):
     assert beginnings == [b"value %05d" % number for number in range(0, len(KEYS), 14)]
 
 
+@pytest.mark.long
 def test_a_damaged_or_missing_file_causes_no_error(tmp_path, requests):
     path = written(tmp_path, lambda number: bytes(0 if number % 100 else PAGE_BYTES))
     data, rng = path.read_bytes(), random.Random(1)

@@ -451,6 +451,7 @@ def test_an_event_touches_only_matching_watches_among_ten_thousand(driver: Drive
     assert [response.watch_id for response in client.read if response.events] == [2 * 4711, 2 * 815 + 1]
 
 
+@pytest.mark.long
 def test_ten_thousand_watches_of_one_key_are_served_in_bounded_steps(driver: Driver) -> None:
     clients = [driver.open(f"c{number}") for number in range(100)]
     for client in clients:
