@@ -14,7 +14,7 @@ Each method is implemented only once, because the gateway calls the gRPC server'
 (`rpc.py`). `routes.py` lists the HTTP paths of etcd's API.
 
 The gateway sends the same responses, error texts and status codes as etcd 3.7. Error responses also have the fields of
-etcd 3.4, which Patroni and APISIX read. The descriptions of JSON syntax errors differ from etcd's.
+etcd 3.4, which Patroni and APISIX read. The descriptions of malformed requests differ from etcd's.
 
 The size limit for the JSON text of a request is twice the size limit for a gRPC request. If a client reads a stream
 slowly, the RPC method that sends the stream waits for the client.

@@ -3,7 +3,7 @@
 Each response of a stream is one line, `{"result": …}`. The HTTP headers are sent with the first response. An error
 before that determines the HTTP status. A later error is sent as the last line, `{"error": …}`.
 
-Source: grpc-gateway 1.9 as used by etcd 3.4, and its responses (tests/server/gateway).
+Source: grpc-gateway 2 as used by etcd 3.7, and the responses of a running etcd (tests/server/gateway).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from raftkv.net.listeners.exchange import CLIENT_CLOSED_REQUEST, Exchange, Heade
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.pb.services import Method
 from raftkv.server.gateway.body import LONG_BYTES, Body
-from raftkv.server.gateway.go_json import Malformed, next_value
+from raftkv.server.gateway.json_values import Malformed, next_value
 from raftkv.server.gateway.messages import read_message, to_json
 from raftkv.server.gateway.reply import Reply
 
@@ -175,17 +175,11 @@ class Rpcs:
                 return
 
     async def _next(self, method: Method, body: Body) -> bytes | None:
-        """Return the next request in an HTTP body, serialized; None at its end. Errors have etcd's texts, except for
-        JSON syntax.
-        """
+        """Return the next request in an HTTP body, serialized; None at its end."""
         try:
             raw = await body.next(lambda text, start: _parse(method, text, start))
         except Malformed as error:
-            # In a stream of requests, malformed JSON gets the code UNKNOWN, because grpc-gateway parses it while the
-            # gRPC call is already running.
-            raise MalformedRequest(
-                str(error), code=Code.UNKNOWN if method.client_streaming else Code.INVALID_ARGUMENT
-            ) from None
+            raise MalformedRequest(str(error), code=Code.INVALID_ARGUMENT) from None
         if raw is not None and len(raw) > self._request_bytes_max:
             raise TooLarge(len(raw), self._request_bytes_max)
         return raw

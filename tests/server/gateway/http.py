@@ -97,15 +97,19 @@ def b64(raw: bytes) -> str:
     return base64.b64encode(raw).decode()
 
 
-SYNTAX_ERRORS = ("invalid JSON: ", "invalid character ")
-"""The first words of raftkv's and of Go's descriptions of a syntax error."""
+MATCHED_TEXTS = ("etcdserver: ", "election: ", "grpc: received message larger")
+"""The first words of the errors that clients recognize by their text."""
+
+
+def error_of(answer: Answer) -> tuple[int, str | None]:
+    """The code of an error, and its text if clients match it."""
+    message = answer.json["message"]
+    return answer.json["code"], message if message.startswith(MATCHED_TEXTS) else None
 
 
 def masked(value: Any) -> Any:
-    """A JSON value without ids, and without the description of a syntax error."""
+    """A JSON value without ids."""
     match value:
-        case str() if value.startswith(SYNTAX_ERRORS):
-            return "syntax error"
         case dict():
             return {key: "*" if key in IDS else masked(inner) for key, inner in value.items()}
         case list():
@@ -139,14 +143,16 @@ class Both:
             (self.ours if ours < theirs else self.theirs).put_key(b"level", b"")
 
     def post(self, path: str, value: Any, headers: dict[str, str] | None = None) -> Answer:
-        """Post the same to both, assert that the answers are equal except for ids, and return raftkv's.
+        """Post the same to both, assert equal statuses and equal data or errors, and return raftkv's answer.
 
-        Debian's etcd has an older gateway, which answers 412 where others answer 400.
+        The gateway in Debian's etcd 3.4 answers 412 where later ones answer 400.
         """
         ours, theirs = (http.post(path, value, headers) for http in (self.ours, self.theirs))
         status = HTTPStatus.BAD_REQUEST if theirs.status == HTTPStatus.PRECONDITION_FAILED else theirs.status
         assert (ours.status, ours.content_type) == (status, theirs.content_type), (ours, theirs)
-        if "json" in theirs.content_type and theirs.body:
+        if status != HTTPStatus.OK:
+            assert error_of(ours) == error_of(theirs)
+        elif theirs.body:
             assert masked(ours.json) == masked(theirs.json)
         else:
             assert ours.body == theirs.body
@@ -155,7 +161,8 @@ class Both:
     def ask(self, method: str, path: str, body: str | None = None) -> Answer:
         """The same for any method, body and headers. `reason` of /health is new in etcd 3.5."""
         ours, theirs = (http.ask(method, path, body) for http in (self.ours, self.theirs))
-        assert replace(ours, body=re.sub(rb',"reason":"[^"]*"', b"", ours.body)) == theirs
+        body = ours.body if b'"reason"' in theirs.body else re.sub(rb',"reason":"[^"]*"', b"", ours.body)
+        assert replace(ours, body=body) == theirs
         compared = ("content-type", "allow", "x-content-type-options", *CORS_HEADERS)
         assert {name: ours.headers.get(name) for name in compared} == {
             name: theirs.headers.get(name) for name in compared

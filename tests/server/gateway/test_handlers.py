@@ -126,7 +126,7 @@ async def test_json_stream_requests_are_answered_in_order() -> None:
             '{"result":{"ID":"5"}}\n{"result":{"ID":"6"}}\n',
         )
         assert await ask(port, "/v3/lease/keepalive", "") == (200, "")
-        assert (await ask(port, "/v3/lease/keepalive", '{"ID":"x"}'))[0] == 500
+        assert (await ask(port, "/v3/lease/keepalive", '{"ID":"x"}'))[0] == 400
 
 
 async def test_a_json_stream_refused_before_its_first_message_has_an_http_status() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import socket
 from itertools import chain
 
@@ -55,12 +54,13 @@ def test_an_unknown_json_route_gets_an_error_as_json(ours: Http, method: str, pa
     assert answer.json == {"error": "Not Found", "message": "Not Found", "code": 5}
 
 
-def test_the_version_endpoint_reports_etcds_and_raftkvs_version(both: Both) -> None:
-    ours, theirs = both.ours.get("/version"), both.theirs.get("/version")
+def test_the_version_endpoint_reports_etcds_and_raftkvs_version(ours: Http) -> None:
+    answer = ours.get("/version")
 
-    expected = re.sub(r"3\.4\.\d+", ETCD_API_VERSION, theirs.text, count=1).replace("3.4.0", "3.7.0")
-    assert ours.text.startswith(expected.removesuffix("}") + ',"storage":"3.7.0","raftkvserver":')
-    assert (ours.status, ours.content_type) == (theirs.status, theirs.content_type)
+    assert (answer.status, answer.content_type) == (200, "application/json")
+    assert answer.text.startswith(
+        f'{{"etcdserver":"{ETCD_API_VERSION}","etcdcluster":"3.7.0","storage":"3.7.0","raftkvserver":'
+    )
 
 
 @pytest.mark.parametrize(
@@ -91,11 +91,17 @@ def put_of(size: int) -> str:
     return json.dumps({"key": b64(b"http/large"), "value": b64(b"x" * size)})
 
 
-@pytest.mark.parametrize("size", [1_000_000, 1_600_000, 2_200_000])
+SIZES = {1_000_000: 200, 1_600_000: 400, 2_200_000: 429}
+"""The server's limit is 1.5 MiB. The last size exceeds that of gRPC, which is half a megabyte larger."""
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_json_requests_have_a_size_limit(ours: Http, size: int) -> None:
+    assert ours.post("/v3/kv/put", put_of(size)).status == SIZES[size]
+
+
+@pytest.mark.parametrize("size", SIZES)
 def test_the_size_limit_of_json_requests_is_etcds(both: Both, size: int) -> None:
-    """The server's limit is 1.5 MiB. The last request exceeds that of gRPC, which is half a megabyte larger and has
-    another text.
-    """
     both.post("/v3/kv/put", put_of(size))
 
 
@@ -109,13 +115,11 @@ def test_an_oversized_http_body_is_refused_before_it_is_read(ours: Http) -> None
     assert b"grpc: received message larger than max (9000000000 vs. 2097152)" in answer
 
 
-@pytest.mark.parametrize("server", ["raftkv", "etcd"])
-def test_an_http_client_that_expects_100_continue_gets_it(both: Both, server: str) -> None:
+def test_an_http_client_that_expects_100_continue_gets_it(ours: Http) -> None:
     """curl sends this header before a large body, and then waits for a second."""
     body = json.dumps({"key": b64(b"http/expected")}).encode()
     head = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n" % len(body)
-    http = both.ours if server == "raftkv" else both.theirs
-    host, port = http.address.split(":")
+    host, port = ours.address.split(":")
     with socket.create_connection((host, int(port)), timeout=20.0) as connection:
         connection.sendall(head)
         asked = connection.recv(4096)
@@ -174,15 +178,14 @@ def test_an_endless_chunked_body_is_refused_at_the_size_limit(ours: Http) -> Non
     assert b"vs. 2097152)" in answer
 
 
-def test_a_long_json_response_is_complete(both: Both) -> None:
+def test_a_long_json_response_is_complete(ours: Http) -> None:
     """It is built on another thread."""
-    for http in (both.ours, both.theirs):
-        for number in range(20):
-            http.put_key(b"http/long/%02d" % number, b"v" * 10_000)
+    for number in range(20):
+        ours.put_key(b"http/long/%02d" % number, b"v" * 10_000)
 
-    answer = both.post("/v3/kv/range", {"key": b64(b"http/long/"), "range_end": b64(b"http/long0")})
+    answer = ours.post("/v3/kv/range", {"key": b64(b"http/long/"), "range_end": b64(b"http/long0")})
 
-    assert answer.json["count"] == "20"
+    assert [one["value"] for one in answer.json["kvs"]] == [b64(b"v" * 10_000)] * 20
 
 
 @pytest.mark.parametrize(

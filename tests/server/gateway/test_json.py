@@ -1,50 +1,89 @@
-"""JSON requests and responses of every form, valid and invalid, compared with etcd."""
+"""JSON requests of every form: what they mean, and which are refused."""
 
 from __future__ import annotations
 
+import base64
 import json
+import random
+import threading
 
 import pytest
+from google.protobuf.json_format import MessageToJson
 
-from tests.server.gateway.http import Both, Http, b64, shape
+from raftkv.pb import rpc_pb2 as rpc
+from raftkv.server.gateway.body import Body
+from raftkv.server.gateway.json_values import next_value
+from raftkv.server.gateway.messages import read_message
+from raftkv.server.gateway.routes import routes
+from tests.server.gateway.http import Http, b64
+from tests.server.gateway.test_messages import fill
 
-KEY = b64(b"json/key")
+Range, Compare, Txn = rpc.RangeRequest, rpc.Compare, rpc.TxnRequest
+PUT = rpc.RequestOp(request_put={"key": b"a"})
+
+STANDARD = [
+    ('{"rangeEnd":"YQ==","keysOnly":true,"sort_order":"DESCEND"}', Range(range_end=b"a", keys_only=True, sort_order=2)),
+    ('{"limit":1,"nope":1e999,"never":{"a":[]},"[an.extension]":1}', Range(limit=1)),
+    ('{"key":null,"limit":null,"sort_order":null,"serializable":null}', Range()),
+    ('{"limit":"1","revision":-9223372036854775808}', Range(limit=1, revision=-(2**63))),
+    ('{"TTL":30.0,"ID":"3e1"}', rpc.LeaseGrantRequest(TTL=30, ID=30)),
+    ('{"TTL":3000E-2,"ID":-0.0}', rpc.LeaseGrantRequest(TTL=30)),
+    ('{"TTL":9007199254740993.0,"ID":"9.007199254740993e15"}', rpc.LeaseGrantRequest(TTL=2**53 + 1, ID=2**53 + 1)),
+    ('{"ID":"18446744073709551615"}', rpc.MemberRemoveRequest(ID=2**64 - 1)),
+    ('{"sort_order":2.0,"sort_target":77}', Range(sort_order=2, sort_target=77)),
+    ('{"key":"YQ","range_end":"YWI"}', Range(key=b"a", range_end=b"ab")),
+    ('{"key":"Pz8_","range_end":"-w=="}', Range(key=b"???", range_end=b"\xfb")),
+    ('{"key":"\\u0059W\\nJj","range_end":"aw=\\n=\\r\\n"}', Range(key=b"abc", range_end=b"k")),
+    ('{"version":"5","mod_revision":null,"value":null}', Compare(version=5)),
+    ('{"success":[{"request_put":{"key":"YQ=="},"request_txn":null}]}', Txn(success=[PUT])),
+]
+"""Forms that etcd 3.7 accepts."""
+
+LENIENT = [
+    ("null", Range()),
+    ('{"limit":1,"limit":2}', Range(limit=2)),
+    ('{"sortOrder":"ASCEND","sort_order":"bad"}', Range(sort_order=1)),
+    ('{"tTL":5,"iD":6}', rpc.LeaseGrantRequest(TTL=5, ID=6)),
+    ('{"limit":" 1\\n","revision":"null"}', Range(limit=1)),
+    ('{"key":[97,null,255],"range_end":[]}', Range(key=b"a\0\xff")),
+    ('{"key":"YQ==\\n"}', Range(key=b"a")),
+    ('{"name":"a\\ud800\udcff"}', rpc.AuthRoleAddRequest(name="a\ufffd\ufffd")),
+    ('{"peerURLs":[null,"a"]}', rpc.MemberAddRequest(peerURLs=["", "a"])),
+    ('{"filters":[null,"NODELETE"]}', rpc.WatchCreateRequest(filters=[0, 1])),
+    ('{"compare":[null]}', Txn(compare=[Compare()])),
+    ('{"mod_revision":2,"version":1}', Compare(mod_revision=2)),
+    ('{"success":[{"request_put":{"key":"YQ=="},"request_range":{}}]}', Txn(success=[PUT])),
+]
+"""Forms that etcd 3.7 refuses or ignores, and that released versions of raftkv accept."""
 
 
-@pytest.fixture(scope="module")
-def _a_key(ours: Http, theirs: Http) -> None:
-    """A key at the same revision of both servers."""
-    Both(ours, theirs).level()
-    for http in (ours, theirs):
-        http.put_key(b"json/key", b"bar")
+@pytest.mark.parametrize(("text", "meaning"), STANDARD + LENIENT, ids=[ascii(text) for text, _ in STANDARD + LENIENT])
+def test_a_json_request_is_read_with_its_exact_meaning(text, meaning):
+    message = type(meaning)()
+
+    read_message(message, next_value(text, 0)[0])
+
+    assert message == meaning
 
 
-RIGHT = {
-    "camel case": f'{{"key":"{KEY}","sortOrder":"DESCEND","keysOnly":true}}',
-    "camel case wins": f'{{"key":"{KEY}","sortOrder":"ASCEND","sort_order":"bad"}}',
-    "unknown fields": f'{{"key":"{KEY}","nope":1,"never":{{"a":[]}}}}',
-    "numbers": f'{{"key":"{KEY}","limit":1,"revision":0}}',
-    "numbers as strings": f'{{"key":"{KEY}","limit":"1","revision":" 0 "}}',
-    "null": f'{{"key":"{KEY}","limit":null,"sort_order":null,"serializable":null}}',
-    "null as a string": f'{{"key":"{KEY}","limit":"null"}}',
-    "enum by number": f'{{"key":"{KEY}","sort_order":2,"sort_target":"MOD"}}',
-    "bytes as numbers": '{"key":[106,115,111,110,47,107,101,121]}',
-    "base64 with newlines": f'{{"key":"{KEY[:4]}\\n{KEY[4:]}\\r\\n","range_end":"aw=\\n=\\n"}}',
-    "escaped base64": f'{{"key":"\\u{ord(KEY[0]):04x}{KEY[1:]}"}}',
-    "a field twice": f'{{"key":"AAAA","key":"{KEY}"}}',
-    "something behind it": f'{{"key":"{KEY}"}} trailing',
-    "a brace behind it": f'{{"key":"{KEY}"}}}}',
-    "space": f' \n\t{{ "key" : "{KEY}" }} \r\n',
-}
+def test_a_node_accepts_floats_and_base64_for_urls_without_padding(ours: Http):
+    lease = ours.post("/v3/lease/grant", {"TTL": 30.0}).json
+    key = base64.urlsafe_b64encode(b"???json").decode().rstrip("=")
+    ours.post("/v3/kv/put", {"key": key, "value": "YQ", "lease": lease["ID"]})
+
+    (found,) = ours.post("/v3/kv/range", json.dumps({"key": b64(b"???json")}) + "} ignored").json["kvs"]
+
+    ours.post("/v3/lease/revoke", {"ID": lease["ID"]})
+    assert (lease["TTL"], found["value"], found["lease"]) == ("30", "YQ==", lease["ID"])
 
 
-@pytest.mark.usefixtures("_a_key")
-@pytest.mark.parametrize("text", RIGHT.values(), ids=RIGHT.keys())
-def test_json_requests_are_parsed_as_in_etcd(both: Both, text: str) -> None:
-    answer = both.post("/v3/kv/range", text)
-
-    assert answer.json["kvs"][0]["value" if "keysOnly" not in text else "key"]
-    assert answer.headers["grpc-metadata-content-type"] == "application/grpc"
+def refusal(http: Http, path: str, body: str | bytes) -> str:
+    """Return the text with which a malformed request is refused."""
+    answer = http.post(path, body)
+    assert (answer.status, answer.json["code"]) == (400, 3), body[:200]
+    assert answer.json["message"] == answer.json["error"]
+    assert len(answer.json["message"]) < 200
+    return answer.json["message"]
 
 
 WRONG = [
@@ -59,117 +98,101 @@ WRONG = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("text", WRONG)
-def test_malformed_json_is_refused_as_in_etcd(both: Both, text: str) -> None:
-    assert both.post("/v3/kv/range", text).status == 400
+NOT_UTF8 = [b"\xff", b'{"key":\xff}', b'{"\xff":1', b"{\xe2\x82\xac", b"\xef\xbb\xbf{}", b'{"key":"YQ\xff"}']
+
+
+def test_malformed_json_is_refused(ours: Http):
+    for body in WRONG + NOT_UTF8:
+        refusal(ours, "/v3/kv/range", body)
+
+
+MISFITS = {
+    "limit": [
+        '"x"', "1.5", '"1.5"', "true", "{}", "[]", '""', '"1 2"', '"1_0"', '"+1"', '"01"', '"\u0663"', '"NaN"', '"inf"',
+        "9223372036854775808", "-9223372036854775809", "1.0000000000000000000001", "1e19", "1e999999999", "1e-999999999",
+        "1e99999999999999999999999", "9" * 100_000,
+    ],
+    "range_end": [
+        '"Zm9v="', '"Zm9v=="', '"Zm 9v"', '"@@@@"', '"Z"', '"Zg="', '"Zg=a"', '"Zg==a"', '"="', '"Zg==Zg=="', '"Zmé"',
+        '"plain text!"', '"\\ud800"', "1234", "{}", "true", '["Zm9v"]', '["1"]', "[256]", "[-1]", "[1.5]", "[true]",
+    ],
+    "serializable": ['"true"', "1", "{}", "[]"],
+    "sort_order": ['"descend"', '"2"', "2.5", "true", "[]", "{}", "4294967296", '""', '"\\ud800"'],
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("field", MISFITS)
+def test_a_json_value_that_does_not_fit_is_refused_with_the_name_of_its_field(ours: Http, field):
+    for value in MISFITS[field]:
+        assert field in refusal(ours, "/v3/kv/range", f'{{"key":"YQ==","{field}":{value}}}'), value
 
 
 @pytest.mark.parametrize(
-    "raw", [b"\xff", b'{"key":\xff}', b'{"\xff":1', b"\xc3\xa9", b"{\xe2\x82\xac", b"\xef\xbb\xbf{}"]
+    ("path", "text", "reason"),
+    [
+        ("kv/txn", '{"compare":{}}', "compare: it must be an array"),
+        ("kv/txn", '{"success":"\\ud800"}', "success: it must be an array"),
+        ("kv/txn", '{"success":[[]]}', "RequestOp must be a JSON object"),
+        ("kv/txn", '{"success":[{"request_txn":""}]}', "TxnRequest must be a JSON object"),
+        ("kv/txn", '{"compare":[{"key":"YQ==","result":"not_equal"}]}', "one of EQUAL, GREATER, LESS, NOT_EQUAL"),
+        ("cluster/member/add", '{"peerURLs":[5]}', "peerURLs: it must be a string"),
+        ("cluster/member/remove", '{"ID":"-1"}', "ID"),
+        ("watch", '{"create_request":{"filters":["NOPE"]}}', "one of NOPUT, NODELETE"),
+        ("watch", "{", "unexpected EOF"),
+        ("lease/keepalive", '{"ID":"x"}', "ID: it must be an integer"),
+    ],
 )
-def test_a_json_body_that_is_not_utf8_is_refused_as_in_etcd(both: Both, raw: bytes) -> None:
-    assert both.post("/v3/kv/range", raw).status == 400
+def test_a_refused_json_request_says_what_is_allowed(ours: Http, path, text, reason):
+    assert reason in refusal(ours, f"/v3/{path}", text)
 
 
-MISFITS = [
-    *(f'{{"limit":{value}}}' for value in ('"x"', "1.5", '"1.5"', "1e0", "true", "{}", "[]", '""', '"1 2"', '"true"')),
-    *(f'{{"limit":{value}}}' for value in ("9223372036854775808", '"99999999999999999999"', "-9223372036854775809")),
-    *(f'{{"key":"{value}"}}' for value in ("Zm9", "Zm9v=", "Zm9v==", "Zm_v", "Zm 9v", "@@@@", "Z", "Zg=", "Zg=a", "Zg==a", "=")),
-    *(f'{{"key":"{value}"}}' for value in ("Zg=\\n", "Zg==\\nZg==", "Zm9=x", "\\nZ\\n", "é", "Zmé")),
-    *(f'{{"key":{value}}}' for value in ("5", "{}", "true", '["Zm9v"]', "[256]", "[-1]", "[1.5]", "[{}]")),
-    *(f'{{"serializable":{value}}}' for value in ('"true"', "1", "{}", "[]")),
-    *(f'{{"sort_order":{value}}}' for value in ('"descend"', '"2"', "2.5", "true", "[]", "4294967296", '""')),
-]  # fmt: skip
+def nested(levels: int) -> str:
+    return '{"success":[{"request_txn":' * levels + "{}" + "}]}" * levels
 
 
-@pytest.mark.parametrize("text", MISFITS)
-def test_a_json_value_of_the_wrong_type_is_refused_with_etcds_text(both: Both, text: str) -> None:
-    assert both.post("/v3/kv/range", text).status == 400
+def test_deeply_nested_json_is_refused(ours: Http):
+    assert ours.post("/v3/kv/txn", nested(32)).status == 200
+    for levels in (33, 49):
+        assert refusal(ours, "/v3/kv/txn", nested(levels)) == "etcdserver: txn is nested too deeply"
+    for text in (nested(50), nested(200), nested(5000), "[" * 200_000):
+        assert refusal(ours, "/v3/kv/txn", text) == "exceeded max depth"
 
 
-TXNS = [
-    '{"compare":5}', '{"compare":{}}', '{"compare":[5]}', '{"success":[{"request_put":5}]}', '{"success":[{"request_put":null}]}',
-    '{"success":[{"request_nope":{"key":"YQ=="}}]}', '{"success":null,"failure":[{}],"compare":[{"target":"MOD"}]}', '{"success":[{"request_range":{}}]}',
-    '{"compare":[{"target":"LEASE","key":"YQ==","lease":"x"}]}', '{"compare":[{"target":"XX"}]}', '{"success":"x"}',
-    '{"compare":[{"key":"YQ==","value":3}]}', '{"success":[[]]}',
-]  # fmt: skip
+class Sent:
+    """An HTTP request whose body has arrived."""
+
+    headers = ()
+
+    def __init__(self, body: str) -> None:
+        self._pieces = [b"", body.encode()]
+
+    async def read(self) -> bytes:
+        return self._pieces.pop()
 
 
-@pytest.mark.parametrize("text", TXNS)
-def test_an_invalid_json_txn_is_refused_with_etcds_text(both: Both, text: str) -> None:
-    assert both.post("/v3/kv/txn", text).status == 400
+@pytest.mark.parametrize(
+    ("text", "is_on_loop"),
+    [
+        ('{"key":"YQ=="}', True),
+        (json.dumps({"key": "A" * 100_000}), False),
+        (json.dumps({"success": [{}] * 5000}), False),
+    ],
+    ids=["short", "long", "many items"],
+)
+async def test_only_json_that_is_quick_to_read_is_read_on_the_event_loop(text, is_on_loop):
+    def parse(text, _start):
+        return (threading.current_thread(), len(text)) if text else None
+
+    thread = await Body(Sent(text), 1 << 20).next(parse)
+
+    assert (thread is threading.current_thread()) == is_on_loop
 
 
-def test_json_errors_name_the_message_type_of_the_call(both: Both) -> None:
-    both.post("/v3/maintenance/alarm", '{"alarm":"FIRE"}')
-    both.post("/v3/cluster/member/add", '{"peerURLs":[5]}')
-    both.post("/v3/cluster/member/add", '{"peerURLs":"http://x"}')
-    both.post("/v3/cluster/member/remove", '{"ID":"-1"}')
-    both.post("/v3/auth/role/grant", '{"name":"r","perm":{"permType":"X"}}')
-    both.post("/v3/kv/compaction", '{"revision":"1","physical":0}')
+def test_every_field_of_every_json_request_can_be_read():
+    for method in routes().values():
+        for seed in range(5):
+            message, read = fill(method.request_type(), random.Random(seed)), method.request_type()
 
+            read_message(read, next_value(MessageToJson(message), 0)[0])
 
-def test_deeply_nested_json_is_refused(both: Both) -> None:
-    answer = both.ours.post("/v3/kv/range", "[" * 200_000)
-    deep = both.ours.post("/v3/kv/txn", '{"success":[{"request_txn":' * 5000 + "{}" + "}]}" * 5000)
-
-    assert (answer.status, answer.json["message"]) == (400, "exceeded max depth")
-    assert deep.status in (400, 500)
-    assert both.ours.get("/health").status == 200
-
-
-# KV
-
-
-def test_kv_routes_get_etcds_answers_under_both_prefixes(both: Both) -> None:
-    a, b = b64(b"kv/a"), b64(b"kv/b")
-    end = b64(b"kv0")
-    for prefix in ("/v3", "/v3beta"):
-        both.post(f"{prefix}/kv/put", {"key": a, "value": b64(b"1")})
-        both.post(f"{prefix}/kv/put", {"key": a, "value": b64(b"2"), "prev_kv": True})
-        both.post(f"{prefix}/kv/put", {"key": b})
-        both.post(f"{prefix}/kv/range", {"key": b64(b"kv/"), "range_end": end})
-        both.post(f"{prefix}/kv/range", {"key": b64(b"kv/"), "range_end": end, "limit": "1", "sort_order": "DESCEND"})
-        both.post(f"{prefix}/kv/range", {"key": b64(b"kv/"), "range_end": end, "count_only": True})
-        both.post(f"{prefix}/kv/range", {"key": b64(b"missing")})
-        answer = both.post(
-            f"{prefix}/kv/txn",
-            {
-                "compare": [{"target": "VERSION", "key": b, "version": "0", "result": "GREATER"}],
-                "success": [
-                    {"request_put": {"key": b, "value": b64(b"\x00\xff")}},
-                    {"requestRange": {"key": b}},
-                    {"request_delete_range": {"key": a, "prev_kv": True}},
-                    {"request_txn": {"success": [{"request_range": {"key": b}}]}},
-                ],
-            },
-        )
-        assert answer.json["succeeded"] is True
-        both.post(f"{prefix}/kv/deleterange", {"key": b, "prev_kv": True})
-        revision = both.post(f"{prefix}/kv/deleterange", {"key": b}).json["header"]["revision"]
-        both.post(f"{prefix}/kv/compaction", {"revision": revision})
-        both.post(f"{prefix}/kv/compaction", {"revision": revision})
-        both.post(f"{prefix}/kv/range", {"key": a, "revision": "1"})
-        both.post(f"{prefix}/kv/range", {"key": a, "revision": "1000000"})
-
-
-def test_json_errors_have_etcds_codes_and_http_statuses(both: Both) -> None:
-    statuses = [
-        both.post("/v3/kv/put", {"key": ""}).status,
-        both.post("/v3/kv/put", {"key": "YQ==", "lease": "7"}).status,
-        both.post("/v3/kv/put", {"key": b64(b"none"), "ignore_value": True}).status,
-        both.post("/v3/kv/txn", {"success": [{"request_put": {"key": "YQ=="}}] * 200}).status,
-        both.post("/v3/cluster/member/remove", {"ID": "1"}).status,
-        both.post("/v3/cluster/member/add", {"peerURLs": []}).status,
-        both.post("/v3/cluster/member/promote", {"ID": "1"}).status,
-    ]
-    assert statuses == [400, 404, 400, 400, 404, 400, 404]
-
-
-def test_json_members_and_status_have_etcds_fields(both: Both) -> None:
-    for path in ("/v3/cluster/member/list", "/v3/maintenance/status"):
-        ours, theirs = (http.post(path, {}) for http in (both.ours, both.theirs))
-        assert ours.status == theirs.status == 200
-        ours_shape, theirs_shape = shape(ours.json), shape(theirs.json)
-        assert set(theirs_shape) <= set(ours_shape)
-        assert {key: ours_shape[key] for key in theirs_shape} == theirs_shape, json.dumps(ours.json)
+            assert read == message

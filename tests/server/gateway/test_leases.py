@@ -20,7 +20,6 @@ def test_json_lease_requests_get_etcds_answers(both: Both) -> None:
             assert {"ID": "4242"} in http.post(path, {}).json["leases"]
     assert both.lines("/v3/lease/keepalive", '{"ID":"4242"}{"ID":"7"}', 2)[0]["result"]["TTL"] == "60"
     assert both.post("/v3/lease/keepalive", "").body == b""
-    both.post("/v3/lease/keepalive", "{")
     both.post("/v3/lease/revoke", {"ID": "4242"})
     assert both.post("/v3/lease/revoke", {"ID": "4242"}).status == 404
     both.post("/v3/kv/lease/revoke", {"ID": "4242"})

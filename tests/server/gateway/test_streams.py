@@ -73,8 +73,11 @@ def test_a_json_watch_from_a_compacted_revision_is_canceled_as_by_etcd(both: Bot
 
 
 @pytest.mark.parametrize("text", ["{", "[]", '{"create_request":5}', '{"create_request":{"key":"x"}}', "zz"])
-def test_a_json_stream_with_an_invalid_first_request_is_refused_as_by_etcd(both: Both, text: str) -> None:
-    assert both.post("/v3/watch", text).status == 500
+def test_a_json_stream_with_an_invalid_first_request_is_refused(ours: Http, text: str) -> None:
+    """etcd 3.7 only logs the error, and the client waits."""
+    answer = ours.post("/v3/watch", text)
+
+    assert (answer.status, answer.json["code"]) == (400, 3)
 
 
 @pytest.mark.long

@@ -1,10 +1,10 @@
-"""Reads a sequence of JSON values, and accepts the same documents as Go's encoding/json.
+"""Reads a sequence of JSON values from a text that may still be incomplete.
 
-The scanner of Python's json module parses the values. Numbers are kept as text (`Number`), because the allowed range
-depends on the field.
+The scanner of Python's json module parses the values. Numbers are kept as text (`Number`), because a float cannot hold
+every integer of 64 bits.
 
-The text must be decoded with `surrogateescape`, which keeps invalid UTF-8 bytes. As in Go, invalid bytes are replaced
-only when they are stored in a string field.
+The text must be decoded with `surrogateescape`, which keeps invalid UTF-8 bytes. They are replaced only when they are
+stored in a string field.
 """
 
 from __future__ import annotations
@@ -14,9 +14,7 @@ import re
 from typing import Any
 
 TRUNCATED = "unexpected EOF"
-"""Go's error text if a stream of JSON values ends in the middle of a value."""
-EMPTY = "unexpected end of JSON input"
-"""Go's error text for input that ends before its only JSON value is complete."""
+"""The text ends in the middle of a value."""
 TOO_DEEP = "exceeded max depth"
 
 _SPACE = re.compile(r"[ \t\n\r]*")
@@ -27,7 +25,7 @@ _NUMBER_REST = re.compile(r"[.eE]")
 
 
 class Malformed(ValueError):
-    """The text is not valid JSON."""
+    """The text is not valid JSON, or does not fit the request's message."""
 
 
 class Number(str):
@@ -74,21 +72,6 @@ def next_value(text: str, start: int) -> tuple[Any, int] | None:
     if isinstance(value, Number) and _NUMBER_REST.match(text, end):  # Python reads `1.x` as 1, followed by other text.
         raise Malformed(_reason(text, json.JSONDecodeError("Invalid number", text, end)))
     return value, end
-
-
-def only_value(text: str) -> Any:
-    """Return the only JSON value in a text. Raises Malformed otherwise."""
-    try:
-        found = next_value(text, 0)
-    except Malformed as error:
-        raise Malformed(EMPTY if str(error) == TRUNCATED else str(error)) from None
-    if found is None:
-        raise Malformed(EMPTY)
-    value, end = found
-    rest = _skip_space(text, end)
-    if rest < len(text):
-        raise Malformed(f"invalid JSON: unexpected text at character {rest}")
-    return value
 
 
 def _skip_space(text: str, start: int) -> int:
