@@ -55,10 +55,10 @@ def resolve_hash_revision(store: Store, revision: int) -> int:
     """Return the revision whose state must be hashed. If the requested revision is 0, the current one is returned.
 
     Raises:
-        Compacted: the revision is lower than the compact revision, or equal to it, as in etcd 3.4.
+        Compacted: the revision is lower than the compact revision.
         FutureRevision
     """
-    if 0 < revision <= store.compact_revision:
+    if 0 < revision < store.compact_revision:
         raise Compacted(COMPACTED)
     if revision > store.revision:
         raise FutureRevision(FUTURE_REVISION)

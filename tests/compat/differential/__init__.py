@@ -14,7 +14,8 @@ a sort.
 The operations avoid these known differences:
 
 - The minimum TTL of a lease depends on the election timeout: 2 s in etcd, 1 s in raftkv.
-- etcd 3.5 rejects a watch on an empty range. etcd 3.4 and raftkv accept such a watch, which never gets an event.
+- Versions of etcd disagree on a watch of an empty range. raftkv rejects it, as etcd 3.7 does.
+- They also disagree on a hash up to the compact revision, so raftkv is compared with the rule of 3.7.
 - If a compaction has cancelled a watch, etcd does not accept the watch's ID again on the same stream. raftkv does.
 - A watch from the compacted revision on gets the deletions of that revision in raftkv, and in etcd from version 3.4.34
   on.

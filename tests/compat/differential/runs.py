@@ -11,12 +11,14 @@ from typing import Any
 
 import grpc
 
+from raftkv.errors import Code
 from raftkv.pb import rpc_pb2
 from tests.compat.differential.comparing import comparable, has_ended
 from tests.compat.differential.steps import LEASE, WATCH, Step, Steps, shortened
 from tests.compat.differential.watches import BothWatch, WatchDiffers
 from tests.compat.systems import running
 from tests.server.grpc_api import CALL_S, Api, Failed
+from tests.state.mvcc.test_against_etcd import hash_of_compacted
 
 WATCHES_COMPARED_EVERY = 20
 
@@ -102,7 +104,7 @@ class Pair:
                 self._watches.cancel(step.request, self.revision)
 
     def _call(self, step: Step) -> Difference | None:
-        theirs, ours = (send(api, step) for api in (self._theirs, self._ours))
+        theirs, ours = self._expected(step), send(self._ours, step)
         self.run.answers[step.name if not isinstance(theirs, Failed) else f"{step.name} refused"] += 1
         if has_ended(theirs) or has_ended(ours) or comparable(step.request, theirs) != comparable(step.request, ours):
             return Difference(step, f"etcd:   {_shown(theirs)}\nraftkv: {_shown(ours)}")
@@ -111,6 +113,12 @@ class Pair:
             if isinstance(step.request, rpc_pb2.CompactionRequest):
                 self._compacted = step.request.revision
         return None
+
+    def _expected(self, step: Step) -> Any:
+        known = hash_of_compacted(step.request, self.revision, self._compacted)
+        if isinstance(known, tuple):
+            return Failed(Code(known[0]).name, known[1])
+        return known or send(self._theirs, step)
 
 
 def send(api: Api, step: Step) -> Any:

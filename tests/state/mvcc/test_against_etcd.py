@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 import pytest
 
-from raftkv.errors import RequestError
+from raftkv.errors import COMPACTED, Code, RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, validate
@@ -108,7 +108,20 @@ def only_revisions(message: Any) -> Any:
         header.ClearField(field)
     if isinstance(message, rpc.HashKVResponse):
         message.ClearField("hash")
+        message.ClearField("hash_revision")  # etcd 3.4 lacks it.
     return message
+
+
+def hash_of_compacted(request: Any, revision: int, compact_revision: int) -> Any:
+    """The answer to a HashKV up to the compact revision by `hashByRev` of etcd 3.7; None for any other request.
+
+    A running etcd is no judge here: 3.4 refuses the compact revision, and later ones answer from a cache.
+    """
+    if not isinstance(request, rpc.HashKVRequest) or not 0 < request.revision <= compact_revision:
+        return None
+    if request.revision < compact_revision:
+        return int(Code.OUT_OF_RANGE), COMPACTED
+    return rpc.HashKVResponse(header=rpc.ResponseHeader(revision=revision), compact_revision=compact_revision)
 
 
 class Operations:
@@ -280,7 +293,8 @@ def test_random_operations_on_the_store_get_etcds_answers(oracle: Oracle, tmp_pa
     operations = Operations(seed=1)
     for count in range(1, OPERATIONS + 1):
         method, request, response = operations.next()
-        theirs = oracle.call(method, request, response)
+        known = hash_of_compacted(request, ours.store.revision, ours.store.compact_revision)
+        theirs = known or oracle.call(method, request, response)
         mine = ours.call(method, request, response)
         assert sorted_answers(request, mine) == sorted_answers(request, theirs), (
             f"operation {count}: {method} {request!r}\nours: {mine!r}\netcd: {theirs!r}"

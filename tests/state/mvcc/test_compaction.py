@@ -355,3 +355,21 @@ def test_compacting_to_an_older_or_a_future_revision_is_refused(tmp_path: Path) 
     with pytest.raises(Compacted):
         compact(store, 2)
     store.close()
+
+
+def test_the_hash_at_the_compact_revision_stays_the_same_during_writes_and_removal(tmp_path: Path) -> None:
+    store = Store(tmp_path, map_bytes=MAP_BYTES)
+    for key in (b"a", b"a", b"b", b"c"):
+        put(store, key)
+    delete(store, b"b", b"")
+    compact(store, store.revision)
+    expected = hash_now(store, 0)
+    put(store, b"a", b"later")
+
+    assert hash_now(store, expected.revision) == expected
+    while compact_some(store, records=1):
+        assert hash_now(store, expected.revision) == expected
+    assert hash_now(store, expected.revision) == expected
+    with pytest.raises(Compacted):
+        hash_now(store, expected.revision - 1)
+    store.close()
