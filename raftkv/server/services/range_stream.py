@@ -9,6 +9,9 @@ show the store at the same revision. The last message also contains the header a
 A stream ends with an error if its revision is compacted or users or roles change before everything is read, as in etcd.
 A stream that is read slowly does not keep compacted revisions on the disk.
 
+As in `Range`, a sort target without a sort order means ascending order. Such a stream keeps the sorted keys in memory
+until it ends, so only a few are served at a time.
+
 Source: etcd 3.7.
 """
 
@@ -16,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import Final
 
 from raftkv.errors import AUTH_REVISION_OLD, COMPACTED, Compacted, InvalidArgument, Unimplemented
@@ -46,6 +50,7 @@ class RangeStreamService:
     def __init__(self, node: Node, turns: LongReadLimit) -> None:
         self._node = node
         self._turns = turns
+        self._sorted_turns = LongReadLimit()
 
     def many(self) -> dict[str, ServeMany]:
         return {paths.RANGE_STREAM: self.range_stream}
@@ -55,13 +60,21 @@ class RangeStreamService:
 
         Raises:
             InvalidArgument: the request is malformed, or users or roles have changed since the stream began.
-            Unimplemented: the request has a sort order or revision filters.
+            Unimplemented: the request has a custom sort order or revision filters.
             Compacted: the revision was compacted, possibly after some messages were sent.
             FutureRevision, PermissionDenied, Unauthenticated, Unavailable, DeadlineExceeded: the same errors as for
                 `Range`.
             ResourceExhausted: too many other long reads were running.
         """
         _check(request)
+        with self._sorted_turns.turn(context.hold_s) as turn:
+            if request.sort_target != rpc_pb2.RangeRequest.KEY:
+                await turn.come()
+            async with aclosing(self._messages(request, context)) as messages:
+                async for message in messages:
+                    yield message
+
+    async def _messages(self, request: rpc_pb2.RangeRequest, context: Context) -> AsyncGenerator[bytes, None]:
         read, now = self._node.read_local if request.serializable else self._node.read, asyncio.get_running_loop().time
         began = now()
         streamed = await read(
@@ -106,7 +119,7 @@ class _StreamedRange:
 
 
 def _check(request: rpc_pb2.RangeRequest) -> None:
-    """Refuse the sort orders and filters that `RangeStream` lacks. A sort target without an order has no effect."""
+    """Refuse the sort orders and filters that `RangeStream` lacks."""
     validate.check_range(request)
     is_by_key = request.sort_target == rpc_pb2.RangeRequest.KEY and request.sort_order == rpc_pb2.RangeRequest.ASCEND
     if request.sort_order != rpc_pb2.RangeRequest.NONE and not is_by_key:
@@ -118,7 +131,6 @@ def _check(request: rpc_pb2.RangeRequest) -> None:
         or request.max_create_revision
     ):
         raise Unimplemented(NO_REVISION_FILTERS)
-    request.sort_target = rpc_pb2.RangeRequest.KEY
 
 
 def _message(part: bytes) -> bytes:

@@ -246,12 +246,18 @@ async def test_a_stream_that_cannot_be_served_is_refused(
         await merged(stream(one, request))
 
 
-async def test_a_stream_without_a_sort_order_ignores_the_sort_target(one: Member) -> None:
-    await submit(one, put(b"b"), put(b"a"))
+@pytest.mark.parametrize(("keys", "limit"), [(3, 0), (1500, 0), (1500, 1400)])
+async def test_a_stream_with_only_a_sort_target_is_sorted_like_range(one: Member, keys: int, limit: int) -> None:
+    await fill(one, keys=keys, value_bytes=3000)
+    await submit(one, put(b"k00000", b"written last"))
+    for target in ("MOD", "VERSION", "VALUE"):
+        request = rpc.RangeRequest(key=b"k", range_end=b"l", sort_target=target, limit=limit)
 
-    whole, _ = await merged(stream(one, rpc.RangeRequest(key=b"a", range_end=b"c", sort_target=rpc.RangeRequest.MOD)))
+        whole, sizes = await merged(stream(one, request))
 
-    assert [kv.key for kv in whole.kvs] == [b"a", b"b"]
+        assert whole == await response_of_range(one, request)
+        assert whole.kvs[0].key == b"k00001"
+        assert max(sizes) < GRPC_BYTES_MAX
 
 
 def test_a_grpc_client_reads_a_long_range_as_a_stream(alone: Serving, api: Api) -> None:
