@@ -432,7 +432,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             sort: sort by this attribute. The client reads the range in pages only in ascending order of its keys. With
                 any other order, one response contains the whole range.
             descending: reverse the order.
-            keys_only: do not read the values.
+            keys_only: do not read the values. etcd 3.7 then also leaves out the leases.
             serializable: allow the member to answer from its own state, which might be outdated.
             timeout: seconds for each page.
 

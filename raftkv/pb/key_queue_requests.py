@@ -24,6 +24,7 @@ although they are not members of its queue (etcd-io/etcd#6278).
 
 from __future__ import annotations
 
+import re
 from collections.abc import Generator, Sequence
 from typing import Any, Final, Protocol
 
@@ -33,6 +34,7 @@ PAGE_KEYS: Final = 10_000
 """Maximum number of keys per request when a search lists the whole queue, which it must do if it finds a key that is
 not a member.
 """
+_LEASE_ID = re.compile(rb"-?[0-9a-f]{1,16}")
 
 
 class FoundKey(Protocol):
@@ -89,10 +91,9 @@ def owner(prefix: bytes) -> Search:
 
 
 def last_before(prefix: bytes, create_revision: int) -> Search:
-    """Find the key, without its value, of the last member that entered before `create_revision`."""
+    """Find the key of the last member that entered before `create_revision`."""
     request = _one_of(prefix, rpc_pb2.RangeRequest.DESCEND)
     request.max_create_revision = create_revision - 1
-    request.keys_only = True
     revision, found = yield request
     if found and not is_member(prefix, found[0]):
         members = yield from all_members(prefix, revision)
@@ -155,10 +156,23 @@ def all_members(prefix: bytes, revision: int = 0) -> Search:
     )
     while True:
         request.revision, found = yield request
-        members += [one for one in found if is_member(prefix, one)]
+        named: Sequence[Any] = [one for one in found if _LEASE_ID.fullmatch(one.key, len(prefix))]
+        if named and not any(one.lease for one in found):
+            _, named = yield _with_leases(named[0].key, named[-1].key, request.revision)
+        members += [one for one in named if is_member(prefix, one)]
         if len(found) < PAGE_KEYS:
             return members
         request.key = found[-1].key + b"\0"
+
+
+def _with_leases(first: bytes, last: bytes, revision: int) -> rpc_pb2.RangeRequest:
+    """Return a request for keys with their leases, but without their values, which can be large.
+
+    etcd 3.7 leaves the leases out of a response to `keys_only`, unless it is sorted by value (`FastKeysOnly`).
+    """
+    request = rpc_pb2.RangeRequest(key=first, range_end=last + b"\0", revision=revision, keys_only=True)
+    request.sort_target, request.sort_order = rpc_pb2.RangeRequest.VALUE, rpc_pb2.RangeRequest.ASCEND
+    return request
 
 
 def _created(found: FoundKey) -> int:

@@ -168,7 +168,7 @@ class KeyQueue:
 
     async def _look(self, place: QueueEntry) -> QueueEntry | None:
         """Return a member's current key; None if the member has left."""
-        request = rpc_pb2.RangeRequest(key=place.key, keys_only=True)
+        request = rpc_pb2.RangeRequest(key=place.key)  # With `keys_only`, etcd 3.7 leaves out the lease.
         found = await repeated(self._home, lambda: calls.range_page(request), math.inf)
         is_there = found.first is not None and place.is_same(found.first)
         return replace(place, seen_at=found.revision) if is_there else None
