@@ -9,14 +9,14 @@ from typing import TypeVar
 from raftkv.errors import Code, RequestError
 from raftkv.net.grpc_messages import TooLarge
 from raftkv.net.listeners.exchange import Exchange, MalformedBody
-from raftkv.server.gateway.json_values import TRUNCATED, Malformed
+from raftkv.server.gateway.json_values import TRUNCATED, Malformed, item_count
 
 T = TypeVar("T")
 
 LONG_BYTES = 64 * 1024
 """Larger values are converted on another thread, so as not to delay heartbeats. 100 KB take one or two ms."""
 MANY_ITEMS = 500
-"""So are shorter texts with more objects and items than this. Each takes up to 10 µs."""
+"""So are shorter texts with more items than this. Each takes up to 10 µs."""
 JSON_PER_MESSAGE_BYTE = 2
 """Maximum size of a JSON body, as a multiple of the size limit for a request message. Base64 takes 4/3 of the original
 size, and field names and quotes take a little more.
@@ -75,7 +75,7 @@ class Body:
 
     async def _parse(self, parse: Parse[T]) -> T | None:
         text = self._held.decode("utf-8", "surrogateescape")
-        if len(self._held) > LONG_BYTES or text.count(",") + text.count("{") > MANY_ITEMS:
+        if len(self._held) > LONG_BYTES or item_count(text) > MANY_ITEMS:
             found = await asyncio.to_thread(parse, text, 0)
         else:
             found = parse(text, 0)

@@ -11,15 +11,20 @@ from __future__ import annotations
 
 import json
 import re
+from json.scanner import py_make_scanner  # type: ignore[attr-defined]
 from typing import Any
 
 TRUNCATED = "unexpected EOF"
 """The text ends in the middle of a value."""
 TOO_DEEP = "exceeded max depth"
+ITEMS_IN_C_MAX = 20_000
+"""Texts with more items are read by the slower scanner in Python. The one in C holds the GIL until it ends, which takes
+half a second for 4 MiB of empty arrays: long enough for followers to elect another leader.
+"""
 
 _SPACE = re.compile(r"[ \t\n\r]*")
 _CUT_WORD = re.compile(r"t(?:ru?)?|f(?:a(?:ls?)?)?|n(?:ul?)?|-|[.eE][-+0-9.eE]*|")
-_CUT_ESCAPE = re.compile(r"\\?(?:u[0-9a-fA-F]{0,3})?|[0-9a-fA-F]{0,3}")
+_CUT_ESCAPE = re.compile(r"\\?(?:u[0-9a-fA-F]{0,4})?|[0-9a-fA-F]{0,3}")
 """Both patterns match at the position of Python's syntax error if the text ends within a value."""
 _NUMBER_REST = re.compile(r"[.eE]")
 
@@ -34,20 +39,28 @@ class Number(str):
     __slots__ = ()
 
 
-class _Constant(Exception):
-    """NaN or infinity, which JSON does not allow."""
+class _NotANumber(Exception):
+    """NaN, infinity, or digits of another script, which Python reads and JSON does not allow."""
 
 
 def _constant(name: str) -> Any:
-    raise _Constant(name)
+    raise _NotANumber(name)
 
 
 def _number(text: str) -> Number:
-    """Wrap a number. Calling Python code from the C scanner lets other threads run while a long text is parsed."""
+    if not text.isascii():
+        raise _NotANumber(text[:20])
     return Number(text)
 
 
-_scan_once = json.JSONDecoder(parse_int=_number, parse_float=_number, parse_constant=_constant).scan_once  # type: ignore[attr-defined]
+_decoder = json.JSONDecoder(parse_int=_number, parse_float=_number, parse_constant=_constant)
+_scan_in_c = _decoder.scan_once  # type: ignore[attr-defined]
+_scan_in_python = py_make_scanner(_decoder)
+
+
+def item_count(text: str) -> int:
+    """Estimate the number of values in a JSON text, which determines how long it takes to read."""
+    return text.count(",") + text.count("{") + text.count("[")
 
 
 def next_value(text: str, start: int) -> tuple[Any, int] | None:
@@ -59,13 +72,14 @@ def next_value(text: str, start: int) -> tuple[Any, int] | None:
     begin = _skip_space(text, start)
     if begin == len(text):
         return None
+    scan = _scan_in_python if item_count(text) > ITEMS_IN_C_MAX else _scan_in_c
     try:
-        value, end = _scan_once(text, begin)
+        value, end = scan(text, begin)
     except StopIteration as stopped:
         raise Malformed(_reason(text, json.JSONDecodeError("Expecting value", text, stopped.value))) from None
     except json.JSONDecodeError as error:
         raise Malformed(_reason(text, error)) from None
-    except _Constant as constant:
+    except _NotANumber as constant:
         raise Malformed(f"invalid JSON: {constant} is not a number") from None
     except RecursionError:
         raise Malformed(TOO_DEEP) from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import random
+import sys
 import threading
 
 import pytest
@@ -12,7 +13,7 @@ from google.protobuf.json_format import MessageToJson
 
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.server.gateway.body import Body
-from raftkv.server.gateway.json_values import next_value
+from raftkv.server.gateway.json_values import ITEMS_IN_C_MAX, TRUNCATED, Malformed, next_value
 from raftkv.server.gateway.messages import read_message
 from raftkv.server.gateway.routes import routes
 from tests.server.gateway.http import Http, b64
@@ -196,3 +197,35 @@ def test_every_field_of_every_json_request_can_be_read():
             read_message(read, next_value(MessageToJson(message), 0)[0])
 
             assert read == message
+
+
+def test_other_threads_can_run_while_json_with_many_items_is_read():
+    """The interpreter can switch threads whenever a Python function begins."""
+    calls = []
+    sys.setprofile(lambda _frame, event, _argument: calls.append(event))
+    try:
+        value, _ = next_value(json.dumps([[]] * ITEMS_IN_C_MAX), 0)
+    finally:
+        sys.setprofile(None)
+
+    assert value == [[]] * ITEMS_IN_C_MAX
+    assert calls.count("call") > ITEMS_IN_C_MAX
+
+
+def outcome_of(text: str):
+    try:
+        return next_value(text, 0)
+    except Malformed as error:
+        return "incomplete" if str(error) == TRUNCATED else "invalid"
+
+
+def test_both_scanners_read_the_same_values_and_notice_an_incomplete_one(monkeypatch):
+    whole = '{"a": [1, -2.5e+3, true, false, null, {}], "b\\u00e9\\n": {"c": []}}'
+    starts = [whole[:end] for end in range(1, len(whole))]
+    texts = [whole, *starts, *WRONG, "[1\u0663]", "[" * 5000]
+    in_c = [outcome_of(text) for text in texts]
+
+    monkeypatch.setattr("raftkv.server.gateway.json_values.ITEMS_IN_C_MAX", -1)
+
+    assert [outcome_of(text) for text in texts] == in_c
+    assert {outcome_of(text) for text in starts} == {"incomplete"}
