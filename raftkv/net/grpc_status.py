@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.errors import NOT_FOR_LEARNER, TOO_MANY_REQUESTS, Code, Outcome
+from raftkv.errors import NOT_FOR_LEARNER, NOT_PRIMARY_LESSOR, TOO_MANY_REQUESTS, Code, Outcome
 from raftkv.net.grpc_messages import OUTCOME_KEY, is_grpc, status_of
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.hpack import Fields, encode
@@ -71,8 +71,9 @@ class End:
         # etcd's server sends this refusal without a code, and its Go client restores the code from the text.
         if self.code is Code.UNKNOWN and self.message == TOO_MANY_REQUESTS:
             object.__setattr__(self, "code", Code.RESOURCE_EXHAUSTED)
-        # From etcd 3.6 on, this refusal has the code FAILED_PRECONDITION, but another member still serves the call.
-        if self.message == NOT_FOR_LEARNER:
+        # Another member serves the calls that etcd refuses at a learner, or at a leader that has lost its quorum. etcd
+        # 3.7 sends FAILED_PRECONDITION and UNKNOWN for them.
+        if self.message in (NOT_FOR_LEARNER, NOT_PRIMARY_LESSOR):
             object.__setattr__(self, "code", Code.UNAVAILABLE)
             object.__setattr__(self, "was_refused", True)
 

@@ -85,3 +85,13 @@ def test_an_unreadable_grpc_status_is_an_unknown_error(unreadable: str) -> None:
 )
 def test_a_failed_write_might_have_been_applied_unless_the_status_rules_it_out(end: End, outcome: Outcome) -> None:
     assert end.outcome is outcome
+
+
+@pytest.mark.parametrize(
+    ("code", "text"),
+    [(Code.FAILED_PRECONDITION, "etcdserver: rpc not supported for learner"), (Code.UNKNOWN, "not a primary lessor")],
+)
+def test_a_refusal_by_one_member_of_etcd_can_be_sent_to_another(code: Code, text: str) -> None:
+    end = End(code, text)
+
+    assert (end.code, end.outcome) == (Code.UNAVAILABLE, Outcome.NOT_APPLIED)
