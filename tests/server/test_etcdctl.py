@@ -175,8 +175,8 @@ STATUS_FIELDS = """\
 
 
 def squeezed(table: str) -> str:
-    """Output with single spaces, because column widths depend on ids and ports."""
-    lines = [re.sub(r" +", " ", line) for line in table.splitlines() if not line.startswith("+")]
+    """The rows of a table, with single spaces and ASCII lines. Widths depend on ids, and lines on etcdctl's version."""
+    lines = [re.sub(r" +", " ", line) for line in table.replace("│", "|").splitlines() if line.startswith("|")]
     return "\n".join(lines) + "\n"
 
 
@@ -190,12 +190,12 @@ def test_etcdctl_endpoint_status_works_in_every_format(ours_and_etcd: list[Api])
         simple = etcdctl(api.endpoint, "endpoint", "status")
         size = r"\d+(\.\d+)? [kM]?B"
         assert re.fullmatch(
-            rf"{api.endpoint}, [0-9a-f]{{1,16}}, 3\.[47]\.\d+, {size}, (true|false), false, \d+, \d+, \d+, \n",
+            rf"{api.endpoint}, [0-9a-f]{{1,16}}, 3\.\d\.\d+, {size}, (true|false), false, \d+, \d+, \d+, \n",
             simple.out,
         ), simple
 
         table = squeezed(etcdctl(api.endpoint, "endpoint", "status", "-w", "table").out)
-        table = re.sub(r" 3\.[47]\.\d+ ", " 3.N ", table)
+        table = re.sub(r" 3\.\d\.\d+ ", " 3.N ", table)
         table = re.sub(rf"\| {api.endpoint} \| [0-9a-f]+ ", "| ENDPOINT | ID ", table)
         table = re.sub(
             rf" {size} \| (true|false) \| false \| \d+ \| \d+ \| \d+ ",
@@ -205,7 +205,7 @@ def test_etcdctl_endpoint_status_works_in_every_format(ours_and_etcd: list[Api])
         assert table == squeezed(STATUS_TABLE)
 
         fields = etcdctl(api.endpoint, "endpoint", "status", "-w", "fields").out
-        fields = re.sub(r'"3\.[47]\.\d+"', '"3.N"', fields)
+        fields = re.sub(r'"3\.\d\.\d+"', '"3.N"', fields)
         assert re.sub(r" : \d+", " : N", fields).replace(api.endpoint, "ENDPOINT") == STATUS_FIELDS
 
         (answer,) = json.loads(etcdctl(api.endpoint, "endpoint", "status", "-w", "json").out)

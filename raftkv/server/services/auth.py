@@ -13,6 +13,7 @@ from typing import Any, Final
 from raftkv.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
+    PERMISSION_NOT_GIVEN,
     ROLE_NOT_FOUND,
     USER_EXISTS,
     USER_NAME_EMPTY,
@@ -194,6 +195,8 @@ class AuthService:
         response_type: Any = methods()["etcdserverpb.Auth"][name].response_type
 
         async def serve(request: Any, context: Context) -> Any:
+            if kind == "role_grant_permission" and not request.HasField("perm"):
+                raise InvalidArgument(PERMISSION_NOT_GIVEN)  # As in etcd 3.7, even if the role does not exist.
             if self._versions.present < USERS:
                 if changed(NO_USERS, store_pb2.AuthChange(**{kind: request})) is NO_USERS:
                     return response_type(header=await self._header(context))

@@ -19,7 +19,7 @@ def test_json_lease_requests_get_etcds_answers(both: Both) -> None:
         for http in (both.ours, both.theirs):  # Other tests may have left leases on one of them.
             assert {"ID": "4242"} in http.post(path, {}).json["leases"]
     assert both.lines("/v3/lease/keepalive", '{"ID":"4242"}{"ID":"7"}', 2)[0]["result"]["TTL"] == "60"
-    assert both.post("/v3/lease/keepalive", "").body == b""
+    assert both.ours.post("/v3/lease/keepalive", "") == both.theirs.post("/v3/lease/keepalive", "")
     both.post("/v3/lease/revoke", {"ID": "4242"})
     assert both.post("/v3/lease/revoke", {"ID": "4242"}).status == 404
     both.post("/v3/kv/lease/revoke", {"ID": "4242"})

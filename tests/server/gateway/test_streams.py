@@ -48,7 +48,7 @@ def events_of(response: HTTPResponse, count: int) -> list[Any]:
     return events
 
 
-def test_several_requests_on_one_json_stream_are_answered_in_order(both: Both) -> None:
+def test_several_requests_on_one_json_stream_are_answered_in_order(ours: Http) -> None:
     """They follow each other in the body, with or without spaces. An invalid request ends them silently."""
     body = (
         create(b"stream/several", watch_id="7")
@@ -56,7 +56,7 @@ def test_several_requests_on_one_json_stream_are_answered_in_order(both: Both) -
         + ' \n{"progress_request":{}}{"nope":1}{"cancel_request":{"watch_id":"7"}} garbage '
         + create(b"stream/never")
     )
-    lines = both.lines("/v3/watch", body, 4)
+    lines = ours.lines("/v3/watch", body, 4)
 
     assert [line["result"].get("watch_id") for line in lines] == ["7", "-1", "-1", "7"]
 

@@ -16,6 +16,11 @@ from tests.server.grpc_api import Api
 from tests.support import wait_for
 
 ROOT = Path(__file__).parents[3]
+OF_ETCD_3_4 = tuple(
+    f"etcd_debugging_mvcc_{name}"
+    for name in ("db_total_size_in_bytes", "put_total", "delete_total", "range_total", "txn_total")
+)
+"""Older names that later versions of etcd have dropped, and that raftkv keeps for existing dashboards."""
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
@@ -46,7 +51,8 @@ def test_etcds_metrics_have_the_same_types(both: Both) -> None:
     assert {name: theirs.get(name, kind) for name, kind in ours.items() if name not in undeclared} == {
         name: kind for name, kind in ours.items() if name not in undeclared
     }
-    only_ours = set(ours) - set(theirs) - undeclared
+    assert set(OF_ETCD_3_4) <= set(ours)
+    only_ours = set(ours) - set(theirs) - undeclared - set(OF_ETCD_3_4)
     assert all(name.startswith("etcd_network_peer_") for name in only_ours)  # Etcd has them in clusters only.
 
 
@@ -58,9 +64,9 @@ def test_etcds_metrics_have_the_same_labels(both: Both) -> None:
     known |= {(name.removesuffix("_total"), labels) for name, labels in known}  # The parser adds it to every counter.
     of_methods = {
         frozenset(labels) for name, labels in theirs if name == "grpc_server_started_total"
-    }  # Each method of etcd 3.4
+    }  # Each method of this etcd
 
-    for name, labels in (one for one in ours if not one[0].startswith(tuple(OUR_HELP))):
+    for name, labels in (one for one in ours if not one[0].startswith((*OUR_HELP, *OF_ETCD_3_4))):
         assert (name, frozenset(key for key, _ in labels)) in known, name
     started = {labels for name, labels in ours if name == "grpc_server_started_total"}
     assert of_methods - started <= {
@@ -68,9 +74,8 @@ def test_etcds_metrics_have_the_same_labels(both: Both) -> None:
     }
 
 
-def test_metrics_have_the_content_type_of_prometheus(both: Both) -> None:
-    ours, theirs = (http.get("/metrics") for http in (both.ours, both.theirs))
-    assert ours.content_type == theirs.content_type
+def test_metrics_have_the_content_type_of_prometheus(ours: Http) -> None:
+    assert ours.get("/metrics").content_type == "text/plain; version=0.0.4; charset=utf-8"
 
 
 def test_the_metrics_of_a_new_leader_equal_etcds(both: Both) -> None:
@@ -246,7 +251,8 @@ def test_database_sizes_in_metrics_equal_those_of_status(ours: Http) -> None:
 
 def test_process_metrics_equal_etcds(both: Both) -> None:
     ours, theirs = (types_of(http.get("/metrics").text) for http in (both.ours, both.theirs))
-    expected = {name for name in theirs if name.startswith("process_")} - {"process_virtual_memory_max_bytes"}
+    missing = ("process_virtual_memory_max_bytes", "process_network_")
+    expected = {name for name in theirs if name.startswith("process_") and not name.startswith(missing)}
     assert {name for name in ours if name.startswith("process_")} == expected
     assert 1e7 < value(both.ours, "process_resident_memory_bytes") < 1e9
 

@@ -11,11 +11,11 @@ from raftkv.pb import rpc_pb2
 from raftkv.pb.services import methods
 from tests.needs import needs
 from tests.server.beside_etcd import Beside
-from tests.server.grpc_api import Api
+from tests.server.grpc_api import Api, Failed
 from tests.server.test_etcdctl import Ctl, Printed
 
 AUTH = "etcdserverpb.Auth"
-PERMISSION = {"key": b"b", "range_end": b"a"}
+PERMISSION = {"key": b"a", "range_end": b"b"}
 
 FILLED: dict[str, dict[str, Any]] = {
     "Authenticate": {"name": "root", "password": "x"},
@@ -35,10 +35,17 @@ FILLED: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("name", sorted(methods()[AUTH].keys() - {"AuthStatus"}))
 def test_auth_requests_of_an_empty_store_get_etcds_answers(beside: Beside, name: str) -> None:
     request_type = methods()[AUTH][name].request_type
-    for fields in ({}, FILLED.get(name, {})):
+    for fields in [FILLED[name]] if name == "RoleGrantPermission" else [{}, FILLED.get(name, {})]:
         request = request_type(**fields)
         ours, theirs = (api.call(AUTH, name, request) for api in (beside.ours, beside.theirs))
         assert beside.plain(beside.ours, ours) == beside.plain(beside.theirs, theirs), request
+
+
+def test_a_grant_without_a_permission_is_refused_before_its_role_is_looked_up(node: Api) -> None:
+    """As in etcd 3.7. etcd 3.4 reports the role."""
+    answer = node.call(AUTH, "RoleGrantPermission", rpc_pb2.AuthRoleGrantPermissionRequest(name="unknown"))
+
+    assert answer == Failed("INVALID_ARGUMENT", "etcdserver: permission not given")
 
 
 def test_authentication_is_off_by_default(node: Api) -> None:

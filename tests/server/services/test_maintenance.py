@@ -178,6 +178,7 @@ def test_etcdctl_prints_the_same_for_maintenance_as_with_etcd(node: Api, etcd: A
                 out = re.sub(
                     r'"header":{[^}]*},?', "", done.out
                 )  # The header of an alarm response, which etcd 3.5 has, too.
+                out = re.sub(r"[\d.]+[mµ]?s$", "TIME", out, flags=re.MULTILINE)
                 printed[api].append((done.code, out.replace(api.endpoint, "ENDPOINT")))
     assert printed[node] == printed[etcd]
 

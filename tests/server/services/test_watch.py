@@ -42,6 +42,7 @@ def put(both: Beside, api: Api, name: bytes, value: bytes = b"") -> int:
 
 def lives_of_a_watch(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     answers = [stream.created(both.key(b"a"), prev_kv=True)]
+    answers.append(stream.created(both.key(b"idle")))  # etcd 3.5 reports progress only on a stream with a watch.
     for value in (b"1", b"2"):
         put(both, api, b"a", value)
         answers.append(stream.next())
@@ -112,6 +113,16 @@ def half_closed(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
 )
 def test_watch_streams_get_etcds_answers(script: Script, node: Api, etcd: Api) -> None:
     beside(script, Beside(node, etcd))
+
+
+def test_a_stream_without_watches_answers_a_request_for_progress(api: Api) -> None:
+    """etcd 3.7 does not answer."""
+    revision = api.put(b"progress", b"").header.revision
+    with watching(api) as stream:
+        stream.request_progress()
+        answer = stream.next()
+
+    assert (answer.watch_id, answer.header.revision) == (-1, revision)
 
 
 def test_watches_from_compacted_revisions_get_etcds_answers(servers: Servers, etcd: Api) -> None:
