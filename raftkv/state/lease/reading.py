@@ -45,7 +45,7 @@ class LeaseReads:
             )
 
     def list(self, caller: Caller = NOBODY) -> rpc_pb2.LeaseLeasesResponse:
-        """Return the IDs of all leases, in the order of their deadlines."""
+        """Return the IDs of all leases, in the order of their deadlines, and of their IDs for equal ones."""
         with lmdb_errors("read"):
             self._check(caller, lambda: list(self._store.leases.by_deadline()))
             response = rpc_pb2.LeaseLeasesResponse(header=rpc_pb2.ResponseHeader(revision=self._store.revision))
