@@ -136,7 +136,9 @@ async def check_unused(kv: AsyncClient, prefix: bytes) -> None:
     """
     if await kv.count(prefix=prefix):
         text = prefix.decode()
-        raise Failure(f'prefix "{text}" has keys. Delete with etcdctl del --prefix {text} first', Exit.INVALID_INPUT)
+        raise Failure(
+            f"prefix \"{text}\" has keys. Delete with 'etcdctl del --prefix {text}' first", Exit.INVALID_INPUT
+        )
 
 
 async def clean_up(kv: AsyncClient, settings: Settings, prefix: bytes, auto_compact: bool, auto_defrag: bool) -> None:

@@ -176,7 +176,7 @@ def _interactive(settings: Settings) -> None:
             _begin(settings, line, words[1:], show, watches)
         else:
             click.echo(f"Invalid command {line} (only support watch)", err=True)
-    raise Failure("Error reading watch request line: EOF", Exit.INVALID_INPUT)
+    raise Failure("error reading watch request line: EOF", Exit.INVALID_INPUT)
 
 
 def _lines() -> Iterator[str]:

@@ -112,9 +112,7 @@ class MaintenanceService:
         # changes, so that no error can occur after the change.
         revision = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.hold_s)
         if request.action == rpc_pb2.AlarmRequest.ACTIVATE and request.alarm == rpc_pb2.NONE:
-            return rpc_pb2.AlarmResponse(
-                header=header(self._node, revision)
-            )  # The alarm NONE has no effect, although etcd stores it.
+            return rpc_pb2.AlarmResponse(header=header(self._node, revision))  # As in etcd 3.7, NONE has no effect.
         command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request))
         response: rpc_pb2.AlarmResponse = await submit_command(self._node, command, context)
         response.header.revision = revision

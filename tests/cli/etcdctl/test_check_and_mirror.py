@@ -30,7 +30,7 @@ def test_check_perf_reports_the_same_errors_as_etcdctl(etcd: Etcd, raftkv: Comma
         theirs = etcdctl("--endpoints", etcd.endpoint, *words)
         ours = raftkv("--endpoints", etcd.endpoint, *words)
         assert (ours.code, ours.out) == (theirs.code, theirs.out), words
-        assert ours.err == theirs.err, words
+        assert ours.err.replace(b"'", b"") == theirs.err.replace(b"'", b""), words  # etcdctl 3.4 has no quotes.
 
 
 def test_check_perf_prints_a_verdict_and_deletes_its_keys(etcd: Etcd, raftkv: Command) -> None:

@@ -1,7 +1,8 @@
 """The same command lines with etcdctl and raftkv on a real etcd: equal output, equal exit codes.
 
 Ids differ between two servers and times between two calls. Both are replaced by words before the comparison. raftkv prints
-what etcdctl 3.7 prints, and the etcdctl here is 3.4: later columns and fields are removed, and `test_printers.py` has them.
+what etcdctl 3.7 prints, and the etcdctl here is 3.4 or 3.5: later columns and fields are removed, and `test_printers.py`
+has them. The lines of tables and the names in `txn -w json` depend on the version of etcdctl, and are converted.
 """
 
 from __future__ import annotations
@@ -173,13 +174,21 @@ LATER = re.compile(
     rb"|(?<=\d), 0$",
     re.MULTILINE,
 )
-"""What etcdctl 3.7 prints about an etcd 3.4, and etcdctl 3.4 does not, or the reverse."""
+"""What etcdctl 3.7 prints about an older etcd, and an older etcdctl does not, or the reverse."""
+ASCII_LINES = str.maketrans("┌┬┐├┼┤└┴┘─│", "+++++++++-|")
+TXN_NAMES = {
+    b'"response_put"': b'"ResponsePut"',
+    b'"response_range"': b'"ResponseRange"',
+    b'"response_delete_range"': b'"ResponseDeleteRange"',
+}
 
 
 def normalised(outcome: Outcome, server: Etcd) -> bytes:
     """The output with ids, addresses, sizes and times replaced by words."""
     header = identifiers(server)
-    text = outcome.out
+    text = outcome.out.decode(errors="surrogateescape").translate(ASCII_LINES).encode(errors="surrogateescape")
+    for newer, older in TXN_NAMES.items():
+        text = text.replace(newer, older)
     for name, number in header.items():
         for form in (b"%d", b"%16x", b"%x"):  # Some are padded to 16 digits.
             text = text.replace(form % number, name)

@@ -72,12 +72,12 @@ def test_endpoint_health_fails_while_there_is_an_alarm(etcd: Etcd, raftkv: Comma
 
 
 def test_alarm_list_prints_every_alarm_as_etcdctl(etcd: Etcd, raftkv: Command) -> None:
-    raise_alarms(etcd, (5, rpc_pb2.NOSPACE), (6, rpc_pb2.CORRUPT), (8, rpc_pb2.NONE))
+    raise_alarms(etcd, (5, rpc_pb2.NOSPACE), (6, rpc_pb2.CORRUPT))
 
     theirs, ours = (call("--endpoints", etcd.endpoint, "alarm", "list") for call in (etcdctl, raftkv))
 
     assert sorted(ours.out.splitlines()) == sorted(theirs.out.splitlines())
-    assert len(raftkv("--endpoints", etcd.endpoint, "alarm", "disarm").out.splitlines()) == 3
+    assert len(raftkv("--endpoints", etcd.endpoint, "alarm", "disarm").out.splitlines()) == 2
 
 
 def test_defrag_continues_after_an_endpoint_that_failed(etcd: Etcd, dead_endpoint: str, raftkv: Command) -> None:
@@ -111,7 +111,8 @@ def test_refused_snapshots_print_the_same_as_with_etcdctl(etcd: Etcd, raftkv: Co
         assert ours.err.splitlines()[-1] == theirs.err.splitlines()[-1], words
     restore = ["snapshot", "restore", saved, "--data-dir", used]
     theirs, ours = etcdctl(*restore), raftkv(*restore)
-    assert ours.err.startswith(theirs.err.rstrip()), "the place is looked at before the file"
+    assert ours.code == theirs.code == 1
+    assert ours.err.startswith(f'Error: data-dir "{used}" exists'.encode()), "the place is looked at before the file"
     assert ours.err.endswith(b" and holds member; allowed: a new directory, or an empty one\n")
     bump = raftkv("snapshot", "restore", saved, "--bump-revision", "5")
     assert (bump.code, bump.err) == (
