@@ -179,6 +179,7 @@ class WatchService:
         while True:
             await asyncio.sleep(self._progress_interval_s)
             self._hub.notify_progress()
+            self._work_now()
 
     def stop(self) -> None:
         """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""

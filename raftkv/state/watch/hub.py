@@ -75,6 +75,8 @@ class Hub:
         self._run_work = Work()
         self._other_work = Work()
         self._progress_due: dict[Outbox, None] = {}
+        self._is_notifying = False
+        """Whether `_live_work` has an unfinished round of regular progress notifications."""
         self._compaction_due = 0
         """The compact revision, while the progress responses that follow a compaction are still due; else 0. They are
         sent when `frontier` reaches this revision.
@@ -164,21 +166,26 @@ class Hub:
 
     def notify_progress(self) -> None:
         """Send a progress response to each live watch that has requested them and has been idle since the last call."""
-        self._live_work.add(self._notify(are_quiet=True))
+        if not self._is_notifying:
+            self._is_notifying = True
+            self._live_work.add(self._notify(are_quiet=True))
 
     def _notify(self, *, are_quiet: bool) -> Pieces:
         """Send a progress response to the live watches that have requested them.
 
-        With `are_quiet`, only watches that have received nothing since the last such call get one. This must run
-        between the deliveries of two revisions.
+        With `are_quiet`, only watches that have received nothing since the last such call get one, and only if their
+        previous notification was sent. This must run between the deliveries of two revisions.
         """
         for watcher in [watcher for watcher in self._live if watcher.progress]:
             is_there = watcher.group is self._live and watcher.next_revision <= self.frontier + 1
-            if is_there and not (are_quiet and watcher.has_progress) and not watcher.outbox.is_full:
-                watcher.outbox.put(responses.progress(self._header(self.frontier), watcher.watch_id))
+            is_needless = are_quiet and (watcher.has_progress or watcher.outbox.holds_notification(watcher))
+            if is_there and not is_needless and not watcher.outbox.is_full:
+                watcher.outbox.notify(watcher, self.frontier)
             if are_quiet:
                 watcher.has_progress = False
             yield 1
+        if are_quiet:
+            self._is_notifying = False
 
     def compacted(self, revision: int) -> None:
         """Record that a compaction has removed the history before `revision`.
@@ -225,6 +232,7 @@ class Hub:
         self.frontier = self._begun = revision
         self.wants_previous = False
         self._live_work.clear()
+        self._is_notifying = False
         self._live_delivery.clear()
 
     @property

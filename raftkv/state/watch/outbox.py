@@ -86,6 +86,7 @@ class Outbox:
         """The fragments of the current response that were not sent yet."""
         self._last: dict[Watcher, _Events] = {}
         self._answers = 0
+        self._answers_taken = 0
         self._numbers = 0
 
     def begins_later(self, watcher: Watcher) -> None:
@@ -136,6 +137,15 @@ class Outbox:
         self._count(len(response))
         self._append(response)
 
+    def notify(self, watcher: Watcher, revision: int) -> None:
+        """Queue a progress notification for one watch."""
+        self.put(responses.progress(self._header(revision), watcher.watch_id))
+        watcher.notification = self._answers
+
+    def holds_notification(self, watcher: Watcher) -> bool:
+        """Return whether a progress notification for this watch still waits to be sent."""
+        return watcher.notification > self._answers_taken
+
     def offer(self, watcher: Watcher, events: Sequence[bytes], revision: int) -> bool:
         """Queue the events of one revision for a watcher. If the outbox is full, queue nothing and return False."""
         if self.is_closed:
@@ -162,6 +172,7 @@ class Outbox:
             return None
         first = self._queue.popleft()
         if isinstance(first, bytes):
+            self._answers_taken += 1
             self._count(-len(first))
             return first
         self._count(-first.size)

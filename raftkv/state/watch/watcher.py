@@ -64,6 +64,7 @@ class Watcher:
         tolerated_revision: the compact revision, if the client has asked to start there; else 0. This watch may start
             at the compact revision even if an earlier version of raftkv has removed the deletions at this revision.
         has_progress: whether the watch got a response since the last progress notification.
+        notification: number of the watch's last progress notification in its outbox; 0 if it has had none.
         group: the watcher's group; None while the watcher is parked.
     """
 
@@ -76,6 +77,7 @@ class Watcher:
         "has_progress",
         "key",
         "next_revision",
+        "notification",
         "outbox",
         "previous",
         "progress",
@@ -97,6 +99,7 @@ class Watcher:
         self.fragment = request.fragment
         self.progress = request.progress_notify
         self.has_progress = False
+        self.notification = 0
         self.next_revision = 0
         self.tolerated_revision = 0
         self.group: WatcherGroup | None = None

@@ -323,6 +323,34 @@ def test_progress_notifications_are_sent_only_to_idle_watches(driver: Driver) ->
     assert driver.take(client) == []
 
 
+def test_progress_notifications_do_not_pile_up_for_a_client_that_does_not_read(driver: Driver) -> None:
+    client = driver.open()
+    for key in (b"a", b"b"):
+        driver.create(client, key, progress_notify=True)
+    driver.settle(client)
+
+    for _ in range(2):
+        for _ in range(5):
+            driver.hub.notify_progress()
+            driver.run()
+
+        assert sorted(response.watch_id for response in driver.take(client)) == [0, 1]
+
+
+def test_rounds_of_progress_notifications_do_not_pile_up_in_a_busy_hub(driver: Driver) -> None:
+    """A second round would follow the event of this watch at once."""
+    client = driver.open()
+    driver.create(client, b"a", progress_notify=True)
+    driver.put(b"a")
+    driver.settle(client)
+
+    for _ in range(5):
+        driver.hub.notify_progress()
+    driver.run()
+
+    assert driver.take(client) == []
+
+
 def test_a_compaction_sends_its_progress_to_an_idle_watch(driver: Driver) -> None:
     """Otherwise it could not continue on another node, because the history after its last event is gone."""
     client = driver.open()
