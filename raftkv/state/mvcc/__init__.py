@@ -40,6 +40,7 @@ uncommitted ones.
     lmdb_library    LMDB's options and errors    compaction_round  the work that remains of a round
     prefetch        asks for pages in advance    compaction_scan   finds obsolete entries in the index
     read_ahead      lets long reads fetch neighbouring pages
+    memory_maps     advice to the kernel about the maps, such as for core dumps
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB
     history_share   estimates the share of old versions

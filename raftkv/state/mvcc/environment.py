@@ -40,6 +40,7 @@ from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
+from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
 
 DATA_FILE = "data.mdb"
@@ -353,6 +354,7 @@ class Environment:
             if size > self.map_bytes:
                 self._read_ahead = None  # The map can move.
                 self._env.set_mapsize(size)
+            exclude_from_core_dumps(data.resolve())  # The file loses its name if a snapshot replaces it.
             if self.memory is not None:
                 self.memory.grow_for(size // GROWTH_FACTOR)
 

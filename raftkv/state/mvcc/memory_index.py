@@ -22,6 +22,7 @@ from raftkv.disk import disk_errors
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
 from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
+from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
 
 MAP_FACTOR: Final = 8
@@ -29,6 +30,8 @@ MAP_FACTOR: Final = 8
 its free pages can double this, so the map of the data file is full first.
 """
 _NAMES: Final = ("index", "index-lock")
+_MAP_NAME: Final = "/memfd:raftkv-index (deleted)"
+"""The name that Linux gives to the map of the first file of `_nameless_files`."""
 
 _parse = KeyValue.FromString
 _pack_rest = struct.Struct(">QQqI").pack
@@ -82,6 +85,7 @@ class MemoryIndex:
                 writemap=True,
                 **LMDB_09,
             )
+            exclude_from_core_dumps(_MAP_NAME)
             self.index = self.env.open_db(b"index", dupsort=True)
             self.long_index = self.env.open_db(b"long_index", dupsort=True)
             self.long_order = self.env.open_db(b"long_order")
@@ -115,6 +119,7 @@ class MemoryIndex:
         if MAP_FACTOR * data_bytes > self.env.info()["map_size"]:
             self.commit()
             self.env.set_mapsize(MAP_FACTOR * data_bytes)
+            exclude_from_core_dumps(_MAP_NAME)
 
     def add(self, short: list[Pair], long: list[Pair]) -> int:
         """Add the results of `entries_of`. Returns the change of the set hash of `long_order`."""
