@@ -305,7 +305,9 @@ def status(settings: Settings, arguments: tuple[str, ...]) -> None:
     show = printer(settings, "snapshot_status")
     with Progress() as progress:
         progress.show(f"reading {path}")
-        found = snapshot_status(path, progress=progress.show)
+        found = snapshot_status(path, accepts_database=True, progress=progress.show)
+    if not found.has_digest:
+        click.echo(f"{path} is a database file without a hash: snapshot restore needs --skip-hash-check", err=True)
     summary = found.summary
     show(
         SavedSnapshot(

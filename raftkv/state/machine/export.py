@@ -13,13 +13,14 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
 
 from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError
 from raftkv.state.machine import bbolt_file
+from raftkv.state.mvcc.lmdb_file import PageFile
 
 CHUNK_BYTES = 256 * 1024
 DIGEST_BYTES = hashlib.sha256().digest_size
@@ -27,6 +28,7 @@ DIGEST_BYTES = hashlib.sha256().digest_size
 _MAGIC = b"RKVEXPT1"
 _TRAILER = struct.Struct(">8sQ")
 _BLOCK_BYTES = 512
+_PAGE_BYTES_MIN = 1024
 _LMDB_MAGIC = struct.pack("<I", 0xBEEFC0DE)
 _PACKERS = {
     b"\x1f\x8b\x08": "gzip",
@@ -47,6 +49,7 @@ class Export:
     data_bytes: int
     is_sealed: bool
     is_of_etcd: bool = False
+    has_digest: bool = True
 
 
 def exported_bytes(sealed_bytes: int) -> int:
@@ -87,11 +90,11 @@ def exported(sealed: Iterable[bytes]) -> Iterator[bytes]:
     yield digest.digest()
 
 
-def read_export(path: Path, *, skip_hash_check: bool = False, suggests_skipping: bool = True) -> Export:
+def read_export(path: Path, *, skip_hash_check: bool = False, accepts_database: bool = False) -> Export:
     """Compare a whole saved file with the digest at its end, and return a description of the content.
 
     With `skip_hash_check`, a wrong or missing digest is accepted, so a data file from a data directory can be used.
-    Without `suggests_skipping`, no error names the flag for this.
+    With `accepts_database`, such a file is accepted if it has all its pages, but a digest must still be right.
 
     Raises:
         CorruptionError: the file is truncated, altered, or not a snapshot of raftkv.
@@ -106,14 +109,31 @@ def read_export(path: Path, *, skip_hash_check: bool = False, suggests_skipping:
                 raise CorruptionError(f"{path} is compressed with {packer}; unpack it first")
             raise CorruptionError(f"{path} is not a raftkv snapshot, nor one of etcd")
         has_digest = size % _BLOCK_BYTES == DIGEST_BYTES
-        if not skip_hash_check:
-            if not has_digest:
-                flag = " but --skip-hash-check=false" if suggests_skipping else ""
-                raise CorruptionError(f"{path}: snapshot missing hash{flag}: it is truncated")
+        if has_digest and not skip_hash_check:
             _check_digest(file, path, size - DIGEST_BYTES)
         if magic == bbolt_file.MAGIC:
-            return Export(path, size, is_sealed=False, is_of_etcd=True)
-        return _found(file, path, size - (DIGEST_BYTES if has_digest else 0), size)
+            export = Export(path, size, is_sealed=False, is_of_etcd=True)
+        else:
+            export = _found(file, path, size - (DIGEST_BYTES if has_digest else 0), size)
+        if has_digest or skip_hash_check:
+            return replace(export, has_digest=has_digest)
+        if export.is_sealed or size % _PAGE_BYTES_MIN:
+            raise CorruptionError(f"{path}: snapshot missing hash: it is truncated")
+        used_bytes = _used_bytes(file, export)
+        if not accepts_database:
+            raise CorruptionError(
+                f"{path}: snapshot missing hash but --skip-hash-check=false; a database file from a data directory has "
+                "no hash, and needs this flag"
+            )
+        return replace(export, data_bytes=used_bytes, has_digest=False)
+
+
+def _used_bytes(file: BinaryIO, export: Export) -> int:
+    """Return the size of a database according to its header. Raises CorruptionError if the file is shorter."""
+    if export.is_of_etcd:
+        return bbolt_file.BboltFile(file, export.path).size
+    with PageFile(export.path) as pages:
+        return pages.used_bytes
 
 
 def _found(file: BinaryIO, path: Path, end: int, size: int) -> Export:

@@ -37,25 +37,33 @@ class SnapshotStatus:
     """Size of the snapshot file, in bytes, without the digest at its end."""
     version: str
     """The version of etcd's API that all members supported, such as `3.7.0`."""
+    has_digest: bool
+    """False for a database file from a data directory."""
 
 
-def snapshot_status(path: Path, *, progress: Callable[[str], object] = str) -> SnapshotStatus:
+def snapshot_status(
+    path: Path, *, accepts_database: bool = False, progress: Callable[[str], object] = str
+) -> SnapshotStatus:
     """Check a saved snapshot, and return a summary. A snapshot of etcd is first converted in a temporary directory.
+
+    With `accepts_database`, the file may also be a database file from a data directory, which has no digest.
 
     Raises:
         CorruptionError: the file is truncated, altered, or not a snapshot of raftkv.
         StorageError: the file cannot be read.
     """
-    is_of_etcd = read_export(path, suggests_skipping=False).is_of_etcd
+    export = read_export(path, accepts_database=accepts_database)
     with disk_errors(f"cannot read {path}"):
-        size = path.stat().st_size // 512 * 512
-        if is_of_etcd:
+        size = path.stat().st_size // 512 * 512 if export.has_digest else export.data_bytes
+        if export.is_of_etcd:
             with tempfile.TemporaryDirectory(prefix="raftkv-status-") as state:
                 version = convert_etcd_snapshot(path, Path(state), progress=progress)
                 progress("computing the hash")
-                return SnapshotStatus(summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY), size, version)
-        summary = summarize(path, meta_key=records.VERSION_KEY)
-        return SnapshotStatus(summary, size, etcd_storage_version(records.version_in(summary.meta)))
+                summary = summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY)
+        else:
+            summary = summarize(path, meta_key=records.VERSION_KEY)
+            version = etcd_storage_version(records.version_in(summary.meta))
+    return SnapshotStatus(summary, size, version, export.has_digest)
 
 
 def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Callable[[str], object] = str) -> bool:

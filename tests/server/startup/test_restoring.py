@@ -256,7 +256,7 @@ def test_restoring_a_truncated_snapshot_is_refused(small: Path, tmp_path: Path) 
         ):  # The data themselves are truncated.
             assert isinstance(refused(path, tmp_path, skip_hash_check=skip_hash_check), StorageError), size
         with pytest.raises(CorruptionError) as refusal:
-            snapshot_status(path)
+            snapshot_status(path, accepts_database=True)
         assert "--skip-hash-check" not in str(refusal.value)
 
 
@@ -276,6 +276,18 @@ def test_restoring_a_file_that_is_no_snapshot_is_refused(tmp_path: Path) -> None
     sealed_nothing = b"hello" * 1024
     path.write_bytes(sealed_nothing + hashlib.sha256(sealed_nothing).digest())
     assert "not a raftkv snapshot" in str(refused(path, tmp_path))
+
+
+def test_a_sound_data_file_has_a_status_and_is_not_called_truncated(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path / "state")
+    apply(machine, put(b"k"))
+    machine.close()
+    data = tmp_path / "state" / "data.mdb"
+
+    status = snapshot_status(data, accepts_database=True)
+
+    assert (status.summary.revision, status.summary.keys, status.has_digest) == (2, 1, False)
+    assert "truncated" not in str(refused(data, tmp_path)).removeprefix(str(data))
 
 
 def test_restoring_a_database_without_its_log_needs_a_flag(tmp_path: Path) -> None:

@@ -172,3 +172,19 @@ def test_a_damaged_snapshot_of_etcd_gets_one_line_and_leaves_nothing(etcd, hosts
 
         assert "truncated" in line or "damaged" in line
         assert sorted(hosts.directory.iterdir()) == before
+
+
+def test_the_database_file_of_a_stopped_etcd_has_a_status_and_is_restored_with_a_flag(hosts):
+    with etcd_in(hosts.directory / "etcd") as endpoint:
+        etcdctl(endpoint, "put", "k", "v")
+        etcdctl(endpoint, "defrag")  # It commits the database.
+    (file,) = (hosts.directory / "etcd").glob("**/member/snap/db")
+    restoring = ("snapshot", "restore", file, "--data-dir", hosts.disk(1))
+
+    status = hosts.json("snapshot", "status", file)
+
+    assert (status["revision"], status["totalKey"]) == (2, 1)
+    assert hosts.cli(*restoring, code=1).endswith("has no hash, and needs this flag\n")
+    hosts.cli(*restoring, "--skip-hash-check")
+    os.truncate(file, status["totalSize"] - 4096)
+    assert "is truncated: it ends 4096 bytes early" in hosts.cli("snapshot", "status", file, code=1)
