@@ -127,6 +127,7 @@ class ServerConfig:
     """Why this member has lost its data and returns as a new member; empty if it has not."""
     force_new_cluster: bool = False
     auto_rebuild: bool = True
+    strict_reconfig_check: bool = True
     heartbeat_interval_ms: int = 50
     election_timeout_ms: int = 300
     """If heartbeats arrive late, a follower waits for up to twice as long: the leader might only lack CPU time."""

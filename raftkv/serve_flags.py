@@ -197,6 +197,12 @@ GENERAL: Final = (
         "from the other members. With --auto-rebuild=false, a node with damaged data stops instead.",
     ),
     ServeFlag(
+        "--strict-reconfig-check",
+        SWITCH,
+        "Reject a new member if the running voters would not be a majority with it. With "
+        "--strict-reconfig-check=false, it is added, and votes when it has caught up.",
+    ),
+    ServeFlag(
         "--heartbeat-interval",
         "MS",
         "Heartbeat interval: time between two heartbeats of the leader.",

@@ -33,11 +33,12 @@ class AsyncAdministration:
 
     async def add_member(self, *peer_urls: str, learner: bool = False, timeout: float | None = None) -> Member:
         """Add a member. After `add_member` has returned, start the new member with the same peer URLs, an empty data
-        directory and `--initial-cluster-state existing`.
+        directory and `--initial-cluster-state existing`. The second voter of a cluster is a learner until it has caught
+        up.
 
         Raises:
             FailedPrecondition: another member uses one of the URLs, or too few members of the cluster have started.
-            Unavailable: a member does not answer ("unhealthy cluster"), or no leader was found in time.
+            Unavailable: too few voters answer ("unhealthy cluster"), or no leader was found in time.
         """
         return await self.sender.send(calls.add_member(peer_urls, learner=learner), timeout)
 

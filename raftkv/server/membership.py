@@ -32,13 +32,13 @@ def peer_urls_of(members: Iterable[rpc_pb2.Member], own: Collection[str]) -> Pee
     return {one.name or f"{one.ID:x}": list(one.peerURLs) for one in members if set(one.peerURLs) != set(own)}
 
 
-def members_of(node: Node, transport: Callable[[], PeerTransport]) -> Members:
+def members_of(node: Node, transport: Callable[[], PeerTransport], *, is_strict: bool) -> Members:
     """Create the object that changes the members, and forwards changes to the leader through the transport."""
 
     async def forward(leader: NodeId, change: store_pb2.MemberChange, timeout_s: float) -> MemberTable:
         return MemberTable.of(await transport().forward_change(leader, change, timeout_s))
 
-    return Members(node, forward, lambda: connected_peers(transport()))
+    return Members(node, forward, lambda: connected_peers(transport()), is_strict=is_strict)
 
 
 def connected_peers(transport: PeerTransport) -> set[NodeId]:

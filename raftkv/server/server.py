@@ -226,7 +226,7 @@ class Server:
         """Create the transport, and the parts that manage the members."""
         config, node_id = self._config, self.node.raft.node_id
         snapshot_dir = empty_directory(data_dir.path / "snapshots")
-        self._members = members_of(self.node, lambda: self._transport)
+        self._members = members_of(self.node, lambda: self._transport, is_strict=config.strict_reconfig_check)
         guard = LineageGuard(
             self.node,
             self._machine,

@@ -166,7 +166,7 @@ def test_a_membership_change_that_would_lose_the_quorum_is_refused(start_cluster
 
 def is_unhealthy(kv: raftkv.Client) -> bool:
     """Whether the leader knows that a member is missing. Adding a learner is a harmless test, because it does not
-    change the quorum.
+    change the quorum, and needs all of three voters.
     """
     try:
         learner = kv.add_member("http://127.0.0.1:9", learner=True)

@@ -64,6 +64,8 @@ def member_add(settings: Settings, arguments: tuple[str, ...], peer_urls: str, l
     response = call(settings, paths.MEMBER_ADD, peerURLs=urls, isLearner=learner)
     warn_of_plain_urls(urls, response.members)
     show(MemberAdded(name=arguments[0], response=response))
+    if not learner and any(one.isLearner for one in response.members if one.ID == response.member.ID):
+        click.echo(f"{arguments[0]} is a learner until it has started and caught up", err=True)
 
 
 @member.subcommand("remove", "Remove a member from the cluster.", examples=REMOVE_EXAMPLES)

@@ -161,7 +161,6 @@ FLAGS: tuple[EtcdFlag, ...] = (
         switches={"experimental-stop-grpc-service-on-defrag": OFF},
     ),
     *_rows("PreVote is always on", switches={"pre-vote": ON}),
-    *_rows("membership changes that would lose the quorum are always rejected", switches={"strict-reconfig-check": ON}),
     *_rows("an election begins as soon as it is safe", switches={"initial-election-tick-advance": ON}),
     *_rows("heartbeats detect broken links between members", "raft-read-timeout", "raft-write-timeout"),
     *_rows("the limit is eight learners", "max-learners", "experimental-max-learners", met=frozenset({"1", "8"})),

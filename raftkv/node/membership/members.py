@@ -43,6 +43,7 @@ from raftkv.raft.quorum import majority
 from raftkv.raft.types import Membership, NodeId
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.members import after_change, check_change
+from raftkv.state.machine.promised_votes import has_promised_vote
 
 Change = store_pb2.MemberChange
 Forward = Callable[[NodeId, Change, float], Awaitable[MemberTable]]
@@ -73,9 +74,13 @@ class Members:
         forward: sends a change to the leader and returns the result.
         connected: returns the peers to which a connection is open. A closed connection shows a failure earlier than a
             timeout does.
+        is_strict: whether a learner is refused while the cluster could not afford another voter.
     """
 
-    def __init__(self, node: Node, forward: Forward, connected: Callable[[], Collection[NodeId]]) -> None:
+    def __init__(
+        self, node: Node, forward: Forward, connected: Callable[[], Collection[NodeId]], *, is_strict: bool = True
+    ) -> None:
+        self.is_strict = is_strict
         self._node = node
         self._forward = forward
         self._connected = connected
@@ -151,7 +156,8 @@ class Members:
             raft = self._node.raft
             term = raft.term
             check_change(table, change, version=version)
-            if not (settings.voters and change.add.isLearner):  # An unhealthy cluster might need the new spare.
+            # A learner cannot cost the quorum, and an unhealthy cluster might need the new spare.
+            if not (change.add.isLearner and (settings.voters or not self.is_strict)):
                 await self._safe(table, change)
             if change.remove == raft.node_id:
                 await self._hand_over()
@@ -313,9 +319,9 @@ def is_done(table: MemberTable, change: Change) -> bool:
 
 
 def check_safe(table: MemberTable, change: Change, membership: Membership, active: Collection[NodeId]) -> None:
-    """Refuse changes that could cost the cluster its quorum. The rules are those of etcd's strict-reconfig-check, with
-    one difference. Members must have answered within an election timeout, whereas etcd requires that they have been
-    connected for five seconds.
+    """Refuse changes that could cost the cluster its quorum. The rules are those of etcd 3.7's strict-reconfig-check,
+    with two differences. Members must have answered within an election timeout, whereas etcd requires that they have
+    been connected for five seconds. A learner must answer to be promoted.
 
     Raises:
         FailedPrecondition: too few voters have ever started, or a learner to be promoted does not answer.
@@ -326,19 +332,8 @@ def check_safe(table: MemberTable, change: Change, membership: Membership, activ
     # With an even number of voters, the change needs a majority of the old voters as well as of the new ones.
     is_joint = len(voters) % 2 == 0
     match change.WhichOneof("change"):
-        case "add" if change.add.isLearner:
-            _check_all_answer(voters, active)
         case "add":
-            # One of the two voters has not been started yet, because it replaces a failed voter.
-            is_rescue = len(voters) == 2 and len(voters & started) == 1
-            if not is_rescue and len(voters & started) < majority(len(voters)):
-                raise FailedPrecondition(NOT_ENOUGH_STARTED)
-            if len(voters) < majority(len(voters | {change.add.ID})):
-                # If a single voter added a second voter directly, the new voter would have to confirm its own addition,
-                # because a change takes effect when it is appended. The cluster would then have no leader until the new
-                # voter is started. The second voter must be added as a learner first, and then promoted.
-                raise FailedPrecondition(NOT_ENOUGH_STARTED)
-            _check_all_answer(voters, active)
+            _check_add(change.add, membership, started, active)
         case "remove" if change.remove in voters:
             _check_majority(voters - {change.remove}, started, active)
             if is_joint:
@@ -357,8 +352,17 @@ def check_safe(table: MemberTable, change: Change, membership: Membership, activ
                 _check_majority(voters, started, active)
 
 
-def _check_all_answer(voters: frozenset[NodeId], active: Collection[NodeId]) -> None:
-    if not voters.issubset(active):
+def _check_add(new: rpc_pb2.Member, membership: Membership, started: set[NodeId], active: Collection[NodeId]) -> None:
+    """Require a majority that counts the new member as a voter that is down. A cluster of one can always grow."""
+    voters = membership.voters
+    if not new.isLearner or has_promised_vote(new.ID):
+        requested = voters | set(filter(has_promised_vote, membership.learners))
+        if len(requested) > 1 and len(requested & started) < majority(len(requested) + 1):
+            raise FailedPrecondition(NOT_ENOUGH_STARTED)
+    if len(voters) == 1:
+        if not new.isLearner:  # The sender of the change must request a learner with a promised vote instead.
+            raise FailedPrecondition(NOT_ENOUGH_STARTED)
+    elif len(voters.intersection(active)) < majority(len(voters) + 1):
         raise Unavailable(UNHEALTHY, outcome=Outcome.NOT_APPLIED)
 
 

@@ -1,4 +1,7 @@
-"""On the leader, promotes and demotes members to keep the configured number of voters, as `spares` decides."""
+"""On the leader, promotes and demotes members to keep the configured number of voters, as `spares` decides.
+
+Without such a number, it promotes only learners with a promised vote (`raftkv.state.machine.promised_votes`).
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ from raftkv.node.membership.members import Members
 from raftkv.node.membership.spares import Exchange, enlarges_quorum
 from raftkv.node.membership.voter_watch import PROBATION_S, VoterWatch
 from raftkv.node.node import Node
+from raftkv.pb import store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import NodeId
 
@@ -61,8 +65,9 @@ class VoterKeeper:
         while not self._node.stopped.done():
             self.watch.look(self._now())
             exchange = self.watch.planned()
+            carry_out = self._carry_out if self.watch.voters_wanted else self._keep_promise
             if exchange is not None and not exchange.wait_s and await self._is_confirmed(exchange):
-                await self._carry_out(exchange)
+                await carry_out(exchange)
             # If no number of voters is set, this node only measures how long other members have not answered.
             await asyncio.sleep(self._look_s if self.watch.voters_wanted else 2 * self._look_s)
 
@@ -94,6 +99,16 @@ class VoterKeeper:
         promoted, demoted = sorted(map(names, exchange.promoted)), sorted(map(names, exchange.demoted))
         self._node.flight.note("voters", promoted=promoted, demoted=demoted, gone_s=round(gone_s, 1))
         log.warning("%s", described(promoted, demoted, gone_s))
+
+    async def _keep_promise(self, exchange: Exchange) -> None:
+        """Promote as `member promote` does. Before cluster version 6, an exchange would not update the member table."""
+        (learner,) = exchange.promoted
+        try:
+            await self._members.lead(store_pb2.MemberChange(promote=learner), timeout_s=CHANGE_S)
+        except RequestError as error:
+            log.debug("%x cannot be promoted yet: %s", learner, error)
+        else:
+            log.info("%s has caught up, and is a voting member now", self._node.name_of(learner))
 
 
 def described(promoted: Collection[str], demoted: Collection[str], gone_s: float) -> str:

@@ -17,6 +17,7 @@ from raftkv.raft import Raft, RoleName
 from raftkv.raft.progress import ProgressState
 from raftkv.raft.status import FollowerStatus
 from raftkv.raft.types import NodeId
+from raftkv.state.machine.promised_votes import has_promised_vote
 
 BEHIND_MAX: Final = 1000
 """A learner is ready to vote if it lacks at most this many entries, which it receives within a fraction of a second."""
@@ -98,8 +99,10 @@ class VoterWatch:
     def planned(self) -> Exchange | None:
         """Return the next change of the voters as of the last `look`; None if there is none, or on a follower."""
         raft, now_s = self._raft, self._now_s
-        if raft.role is not RoleName.LEADER or not self.voters_wanted:
+        if raft.role is not RoleName.LEADER:
             return None
+        if not self.voters_wanted:
+            return self._promised()
         return next_exchange(
             raft.node_id,
             raft.membership,
@@ -109,6 +112,24 @@ class VoterWatch:
             recent_voters={voters: now_s - ended_at for voters, ended_at in self._ended_at.items()},
             quiet_s=SETTLE_S if self._changed_at is None else now_s - self._changed_at,
             has_tie_breaker=raft.tie_breaker is not None,
+        )
+
+    def _promised(self) -> Exchange | None:
+        """Plan the promotion of one learner that was requested as a voter, while the cluster keeps no number of voters."""
+        membership = self._raft.membership
+        promised = set(filter(has_promised_vote, membership.learners))
+        # If the cluster has kept a number before, such a learner might have voted already, and be a spare now.
+        if not promised or (self._settings().HasField("voters") and len(membership.voters) > 1):
+            return None
+        wanted = membership.voters | promised
+        return next_exchange(
+            self._raft.node_id,
+            membership,
+            {node: standing for node, standing in self._standings().items() if node in wanted},
+            voters=len(membership.voters) + 1,
+            replace_after_s=0.0,
+            recent_voters={},
+            quiet_s=0.0,
         )
 
     def look(self, now_s: float) -> None:

@@ -8,7 +8,18 @@ from contextlib import suppress
 from typing import Any
 
 from raftkv.config import parse_url
-from raftkv.errors import BAD_MEMBER_URLS, ConfigError, DeadlineExceeded, InvalidArgument, Unavailable
+from raftkv.errors import (
+    BAD_MEMBER_URLS,
+    NOT_ENOUGH_STARTED,
+    UNHEALTHY,
+    ConfigError,
+    DeadlineExceeded,
+    FailedPrecondition,
+    InvalidArgument,
+    Outcome,
+    RequestError,
+    Unavailable,
+)
 from raftkv.net.addresses import has_wildcard, host_of
 from raftkv.node import Node
 from raftkv.node.membership.members import Members
@@ -18,6 +29,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.machine import MemberTable
+from raftkv.state.machine.promised_votes import with_promised_vote
 
 
 class ClusterService:
@@ -48,11 +60,28 @@ class ClusterService:
         return rpc_pb2.MemberListResponse(header=header(self._node, 0), members=members, clusterVersion=version)
 
     async def member_add(self, request: rpc_pb2.MemberAddRequest, context: Context) -> rpc_pb2.MemberAddResponse:
-        """Add a member with a random ID, so that a member added again after its removal never has its old ID."""
+        """Add a member with a random ID, so that a member added again after its removal never has its old ID.
+
+        A voter that the quorum would need before it runs is added as a learner, which the leader promotes later.
+        """
         urls = _checked_urls(request.peerURLs)
         member = rpc_pb2.Member(ID=secrets.randbelow(2**64 - 1) + 1, peerURLs=urls, isLearner=request.isLearner)
-        table = await self._change(store_pb2.MemberChange(add=member), context)
+        try:
+            table = await self._change(store_pb2.MemberChange(add=member), context)
+        except (FailedPrecondition, Unavailable) as refusal:
+            if request.isLearner or not self._may_vote_later(refusal):
+                raise
+            member.ID = with_promised_vote(member.ID)
+            learner = rpc_pb2.Member(ID=member.ID, peerURLs=urls, isLearner=True)
+            table = await self._change(store_pb2.MemberChange(add=learner), context)
+        # `member` has the requested role, from which etcdctl chooses the text that scripts look for.
         return rpc_pb2.MemberAddResponse(header=header(self._node, 0), member=member, members=table.members)
+
+    def _may_vote_later(self, refusal: RequestError) -> bool:
+        """Whether a voter was refused only to protect the quorum, in a case in which etcd accepts it."""
+        if refusal.message not in (NOT_ENOUGH_STARTED, UNHEALTHY) or refusal.outcome is not Outcome.NOT_APPLIED:
+            return False
+        return len(self._node.raft.membership.voters) == 1 or not self._members.is_strict
 
     async def member_remove(
         self, request: rpc_pb2.MemberRemoveRequest, context: Context

@@ -31,6 +31,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     compaction_pace  schedules the removal of compacted records
     short_reads    reads of single keys                plain_puts   batches that contain only puts
     settings       settings that all members share     successors   new IDs of members that have lost their data
+    promised_votes  IDs of learners that were requested as voters
 
 Limits: the state contains a small record for every member that ever existed (`origins`). A snapshot always contains the
 whole state, and not only the changes since the previous snapshot.

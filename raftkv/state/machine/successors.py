@@ -11,13 +11,13 @@ import hashlib
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
 from raftkv.state.machine.members import MemberTable
+from raftkv.state.machine.promised_votes import has_promised_vote
 
 
 def rebuilding(member: rpc_pb2.Member) -> store_pb2.MemberChange:
     """Return the change that removes a member with lost data and adds its successor, in one step."""
-    new = rpc_pb2.Member(
-        ID=_rebuilt_id(member.ID, votes=not member.isLearner), peerURLs=member.peerURLs, isLearner=True
-    )
+    votes = not member.isLearner or has_promised_vote(member.ID)
+    new = rpc_pb2.Member(ID=_rebuilt_id(member.ID, votes=votes), peerURLs=member.peerURLs, isLearner=True)
     return store_pb2.MemberChange(rebuild=store_pb2.Rebuild(lost=member.ID, new=new))
 
 

@@ -23,12 +23,14 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import Membership, RoleName
 from raftkv.raft.types import NodeId
 from raftkv.state.machine import MemberTable
+from raftkv.state.machine.promised_votes import with_promised_vote
 from tests.node.support import Member, cluster
 from tests.support import eventually
 
 NOT_ENOUGH = "re-configuration failed due to not enough started members"
 UNHEALTHY = "unhealthy cluster"
 NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
+PROMISED, PROMISED_TOO = with_promised_vote(1 << 60), with_promised_vote(2 << 60)
 
 
 def table(*started: int, unstarted: tuple[int, ...] = ()) -> MemberTable:
@@ -61,7 +63,11 @@ def voters(*nodes: int, learners: tuple[int, ...] = ()) -> Membership:
     [
         (add(4), table(1, 2, 3), voters(1, 2, 3), {1, 2, 3}),
         (add(4, learner=True), table(1, 2, 3), voters(1, 2, 3), {1, 2, 3}),
-        (add(3), table(1, unstarted=(2,)), voters(1, 2), {1, 2}),
+        (add(5), table(1, 2, 3, 4), voters(1, 2, 3, 4), {1, 2, 3}),
+        (add(5, learner=True), table(1, 2, 3, 4), voters(1, 2, 3, 4), {1, 2, 3}),
+        (add(6), table(1, 2, 3, 4, 5), voters(1, 2, 3, 4, 5), {1, 2, 3, 4}),
+        (add(PROMISED, learner=True), table(1), voters(1), {1}),
+        (add(PROMISED_TOO, learner=True), table(1, PROMISED), voters(1, learners=(PROMISED,)), {1}),
         (remove(3), table(1, 2, 3), voters(1, 2, 3), {1, 2}),
         (remove(2), table(1, 2), voters(1, 2), {1, 2}),
         (remove(4), table(1, 2, 3), voters(1, 2, 3, learners=(4,)), {1, 2}),
@@ -72,7 +78,11 @@ def voters(*nodes: int, learners: tuple[int, ...] = ()) -> Membership:
     ids=[
         "a voter",
         "a learner",
-        "the rescue of two",
+        "a voter while one of four is down",
+        "a learner while one of four is down",
+        "a voter while one of five is down",
+        "a second voter that votes later",
+        "a third voter while the second catches up",
         "who is down",
         "one of two",
         "a learner goes although one is down",
@@ -106,6 +116,15 @@ def test_a_member_is_not_rebuilt_while_it_runs_or_without_a_quorum_of_the_others
         (add(4, learner=True), table(1, 2, 3), voters(1, 2, 3), {1, 2}, UNHEALTHY),
         (add(5), table(1, unstarted=(2, 3)), voters(1, 2, 3), {1, 2, 3}, NOT_ENOUGH),
         (add(2), table(1), voters(1), {1}, NOT_ENOUGH),
+        (add(6), table(1, 2, 3, 4, 5), voters(1, 2, 3, 4, 5), {1, 2, 3}, UNHEALTHY),
+        (add(4), table(1, 2, unstarted=(3,)), voters(1, 2, 3), {1, 2}, NOT_ENOUGH),
+        (
+            add(PROMISED_TOO, learner=True),
+            table(1, unstarted=(PROMISED,)),
+            voters(1, learners=(PROMISED,)),
+            {1},
+            NOT_ENOUGH,
+        ),
         (remove(1), table(1), voters(1), {1}, NOT_ENOUGH),
         (remove(2), table(1, 2, 3), voters(1, 2, 3), {1, 2}, UNHEALTHY),
         (remove(2), table(1, 2), voters(1, 2), {1}, UNHEALTHY),
@@ -118,6 +137,9 @@ def test_a_member_is_not_rebuilt_while_it_runs_or_without_a_quorum_of_the_others
         "a learner while one is down",
         "a voter among unstarted ones",
         "a second voter that was no learner before",
+        "a voter while two of five are down",
+        "a fourth voter before the third has started",
+        "a third voter before the second has started",
         "the last voter",
         "one of the two that are left",
         "the lost one of two, whose majority is both",

@@ -7,6 +7,7 @@ import pytest
 from raftkv.node.membership.spares import SETTLE_S
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
+from raftkv.state.machine import promised_votes
 from tests.raft.cluster import Group, change, cluster, voters
 
 
@@ -34,7 +35,7 @@ STEP_S = 0.25
 class Watched:
     """The leader n1 of a cluster that should have `wanted` voters, with a clock that the test advances."""
 
-    def __init__(self, group: Group, *, wanted: int) -> None:
+    def __init__(self, group: Group, *, wanted: int | None) -> None:
         self.group, self.now_s = group.elect(1), 0.0
         settings = ClusterSettings(voters=wanted)
         self.watch = VoterWatch(
@@ -96,3 +97,16 @@ def test_a_member_of_a_pair_that_returns_without_its_data_has_a_probation() -> N
 
     assert not leader.promoted_after(1.75)
     assert leader.promoted_after(0.75) == {3}
+
+
+@pytest.mark.parametrize(
+    ("present", "wanted", "promoted"),
+    [(1, None, {3}), (2, None, {3}), (1, 0, {3}), (2, 0, set()), (1, 1, set())],
+    ids=["one voter", "two voters", "one voter, number unset again", "a former spare", "enough voters"],
+)
+def test_a_learner_is_promoted_for_its_promised_vote_only_if_no_number_decides(monkeypatch, present, wanted, promoted):
+    """The members of these groups have small IDs, so the test decides which one carries the promise."""
+    monkeypatch.setattr(promised_votes, "with_promised_vote", lambda _: 3)
+    group = cluster(4, membership=voters(*range(1, present + 1), learners=range(present + 1, 5)))
+
+    assert Watched(group, wanted=wanted).promoted_after(3.0) == promoted

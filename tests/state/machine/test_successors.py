@@ -8,6 +8,7 @@ from raftkv.errors import FailedPrecondition
 from raftkv.pb import rpc_pb2
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.members import after_change, check_change
+from raftkv.state.machine.promised_votes import with_promised_vote
 from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
 from raftkv.version import ETCD_3_7, SELF_REPAIR
 
@@ -77,3 +78,12 @@ def test_a_member_that_loses_its_data_again_before_it_votes_keeps_its_right_to_v
     third = current_member(twice, member.ID)
     assert third is not None
     assert has_lost_vote(twice, third.ID) is votes
+
+
+def test_the_successor_of_a_learner_with_a_promised_vote_gets_this_vote() -> None:
+    learner = rpc_pb2.Member(ID=with_promised_vote(1 << 60), peerURLs=["http://n9:2380"], isLearner=True)
+    change = rebuilding(learner)
+
+    table = after_change(TABLE.with_member(learner), change.SerializeToString())
+
+    assert has_lost_vote(table, change.rebuild.new.ID)
