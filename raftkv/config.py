@@ -13,6 +13,7 @@ from raftkv.net.addresses import (
     DEFAULT_PEER_URL,
     NAMES,
     address_of,
+    has_port_0,
     has_wildcard,
     host_of,
     is_loopback,
@@ -97,6 +98,8 @@ class ServerConfig:
     listen_peer_urls: tuple[str, ...] = (DEFAULT_PEER_URL,)
     initial_advertise_peer_urls: tuple[str, ...] = ()
     """If these URLs would contain wildcards, the node advertises its URLs in `initial_cluster` instead."""
+    has_chosen_peer_port: bool = False
+    """Whether the advertised peer URLs have a port that was chosen for port 0, and so differs at the next start."""
     reachable_host: str = ""
     """Name or address at which other hosts reach this node. It replaces wildcards (0.0.0.0, [::]) in advertised URLs."""
     tls: TlsConfig = field(default_factory=TlsConfig)
@@ -205,7 +208,7 @@ class ServerConfig:
                 raise ConfigError(f"{flag}: is empty; expected http://host:port[,http://host:port...]")
             for url in urls:
                 address = address_of(url)
-                if address in flag_of_address:
+                if address in flag_of_address and not has_port_0(url):
                     raise ConfigError(
                         f"{flag}: {url} is taken by {flag_of_address[address]}; each needs a port of its own"
                     )

@@ -45,6 +45,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
 from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
+from raftkv.server.startup.free_ports import free_ports_chosen
 from raftkv.version import __version__
 
 log = logging.getLogger("raftkv")
@@ -175,7 +176,8 @@ class _Member:
                 waits_for=lambda what: self._attendance.tell("starting", text=what),
             )
             self._attendance.tell("starting", text=f"joins {', '.join(join)}" if join else "creates a cluster")
-        await run(config, join=",".join(join), accompany=self._accompany, waits_for=self._waits_for)
+        with free_ports_chosen(config) as chosen:
+            await run(chosen, join=",".join(join), accompany=self._accompany, waits_for=self._waits_for)
 
     def _waits_for(self, reason: str) -> None:
         """Tell the workers and the log why the node does not start yet."""

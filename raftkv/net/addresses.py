@@ -46,17 +46,19 @@ def check_no_login(text: str, *, flag: str) -> None:
         raise ConfigError(f"{flag}: a user name or password is not allowed in an address; expected http://host:port")
 
 
-def parse_url(text: str, *, flag: str) -> str:
+def parse_url(text: str, *, flag: str, allows_port_0: bool = False) -> str:
     """Check a URL from a command-line flag, and return the URL in the form `http://host:port` or `https://host:port`.
 
-    Flags that begin with `--listen-` also accept a Unix socket, such as `unix:///path`.
+    Flags that begin with `--listen-` also accept a Unix socket, such as `unix:///path`, and port 0, which stands for
+    any free port.
 
     Raises:
         ConfigError: the text is not a URL with a host and a port.
     """
     check_no_login(text, flag=flag)
     text = text.strip()
-    if is_unix(text) and flag.startswith("--listen-"):
+    is_listened = flag.startswith("--listen-")
+    if is_unix(text) and is_listened:
         return _checked_unix(text, flag=flag)
     form = "http://host:port or https://host:port"
     try:
@@ -70,7 +72,7 @@ def parse_url(text: str, *, flag: str) -> str:
         raise ConfigError(f"{flag}: {text!r} is not of the form {form}")
     if "*" in parts.hostname:
         raise ConfigError(f"{flag}: {text!r}: to listen on all addresses, use the host 0.0.0.0 or [::]")
-    if port == 0:
+    if port == 0 and not (is_listened or allows_port_0):
         raise ConfigError(f"{flag}: {text!r}: a port from 1 to 65535 is needed, so that others can connect")
     return url_of(parts.scheme, parts.hostname, port)
 
@@ -108,18 +110,22 @@ def are_urls(texts: Collection[str]) -> bool:
     return bool(texts) and all(map(is_url, texts))
 
 
-def parse_urls(text: str, *, flag: str) -> tuple[str, ...]:
+def parse_urls(text: str, *, flag: str, allows_port_0: bool = False) -> tuple[str, ...]:
     """Check a comma-separated list of URLs. Raises ConfigError if it is empty, or if `parse_url` rejects one."""
     check_no_login(text, flag=flag)
-    urls = tuple(parse_url(part, flag=flag) for part in text.split(",") if part.strip())
+    urls = tuple(parse_url(part, flag=flag, allows_port_0=allows_port_0) for part in text.split(",") if part.strip())
     if not urls:
         raise ConfigError(f"{flag}: no URL given; expected http://host:port[,http://host:port...]")
     return urls
 
 
-def parse_initial_cluster(text: str) -> dict[str, tuple[str, ...]]:
+def parse_initial_cluster(
+    text: str, *, is_existing: bool = False, allows_port_0: bool = False
+) -> dict[str, tuple[str, ...]]:
     """Parse a member list such as `n1=http://host:2380,n2=http://host:2380`. As in etcd, a member with several URLs
     appears once for each URL.
+
+    `member add` prints no name for members that have not started yet. With `is_existing`, their address is their name.
 
     Raises:
         ConfigError: an item is not NAME=URL, a name is not allowed, or two members share a URL.
@@ -129,11 +135,13 @@ def parse_initial_cluster(text: str) -> dict[str, tuple[str, ...]]:
     owner_of_url: dict[str, str] = {}
     for item in filter(None, (part.strip() for part in text.split(","))):
         name, equals, url = item.partition("=")
+        if is_existing and equals and not name:
+            name = address_of(parse_url(url, flag="--initial-cluster"))
         if not equals or not name:
             raise ConfigError(f"--initial-cluster: {item!r} is not of the form NAME=http://host:port")
         if not is_name(name):
             raise ConfigError(f"--initial-cluster: {name!r} is not a member's name; {NAMES}")
-        url = parse_url(url, flag="--initial-cluster")
+        url = parse_url(url, flag="--initial-cluster", allows_port_0=allows_port_0)
         if url in owner_of_url:
             raise ConfigError(f"--initial-cluster: {name} and {owner_of_url[url]} share the URL {url}")
         owner_of_url[url] = name
@@ -161,6 +169,16 @@ def host_of(url: str) -> str:
 def port_of(url: str) -> int:
     """Return the port of a checked URL."""
     return int(address_of(url).rpartition(":")[2])
+
+
+def has_port_0(url: str) -> bool:
+    """Return whether a checked URL leaves the choice of its port to the kernel."""
+    return not is_unix(url) and port_of(url) == 0
+
+
+def with_port(url: str, port: int) -> str:
+    """Return a checked URL with its port replaced by `port`."""
+    return f"{url.rpartition(':')[0]}:{port}"
 
 
 def has_wildcard(url: str) -> bool:

@@ -59,10 +59,12 @@ from raftkv.server.startup.bootstrap import check_owner, correct_first_members, 
 from raftkv.server.startup.certificates import open_peer_tls, open_tls
 from raftkv.server.startup.earlier_cluster import former_members_s
 from raftkv.server.startup.force_new_cluster import force_new_cluster
+from raftkv.server.startup.free_ports import with_known_peer_port
 from raftkv.server.startup.only_voter import STARTING, must_wait
 from raftkv.server.startup.reachable import with_current_host
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.machine import Bootstrap, StateMachine
+from raftkv.state.machine.promised_votes import has_promised_vote
 from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
@@ -136,6 +138,7 @@ class Server:
         raft = self._open_state(data_dir, bootstrap)
         check_owner(self._config, data_dir.identity, self._machine.records.table)
         warn_of_other_members(self._config, data_dir.identity, self._machine.records.table)
+        self._config = with_known_peer_port(self._config, self._machine.records.table, raft.node_id)
         config = self._config = with_current_host(self._config, self._machine.records.table.member(raft.node_id))
         if raft.node_id in self._machine.records.table.removed:
             raise removed_error(data_dir.path, "its log says")
@@ -374,6 +377,20 @@ class Server:
         earlier = file.open()
         self._opened.push_async_callback(asyncio.to_thread, file.close, FLIGHT_RECORD_CLOSE_S)
         return flight_record.FlightRecord(file, earlier=earlier, run=data_dir.incarnation)
+
+    @property
+    def config(self) -> ServerConfig:
+        """The settings in effect. `start` takes some addresses from the member table."""
+        return self._config
+
+    @property
+    def is_announced(self) -> bool:
+        """Whether the member table shows this member as it should stay: with its URLs, and with a promised vote."""
+        raft = self.node.raft
+        awaits_vote = has_promised_vote(raft.node_id) and not self._machine.records.settings.voters
+        is_learner = any(member.isLearner for member in self.node.members if raft.node_id == member.ID)
+        publishing = (task for task in self._background if task.get_name().startswith("raftkv-publish"))
+        return all(task.done() for task in publishing) and not (awaits_vote and is_learner)
 
     async def wait(self) -> None:
         """Wait until the node stops. Raises the error that stopped the node."""

@@ -101,7 +101,7 @@ def test_a_copy_of_the_only_voter_does_not_serve_if_the_record_has_a_later_term(
 
     hosts.start(1, *hosts.pair)
 
-    hosts.nodes[1].wait_for("ready to serve")
+    hosts.nodes[1].ready()
     with pytest.raises(raftkv.RequestError):
         hosts.get(1, "stock", timeout_s=3)
     assert "start the other members" in hosts.advice(at=1)[0]

@@ -41,7 +41,7 @@ def test_a_member_with_another_first_state_is_refused(hosts, others):
 
     hosts.start(1, *hosts.three, *TOKEN)
 
-    hosts.nodes[1].wait_for("ready to serve")
+    hosts.nodes[1].ready()
     with pytest.raises(raftkv.RequestError):
         hosts.get(1, "menu", timeout_s=3)
     assert "cluster" in hosts.nodes[1].wait_for("refuse")

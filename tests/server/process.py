@@ -17,6 +17,7 @@ from raftkv.lab.cluster.ports import hold_ports, port_of
 
 WAIT_S = 60.0
 """A node starts in one second, and on a busy host in twenty."""
+LISTENING = "listening for clients"
 READY = "ready to serve client requests"
 LOG_LINE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (DEBUG|INFO|WARNING|ERROR|CRITICAL)\s")
 
@@ -63,7 +64,8 @@ class Serving:
             return found
 
     def ready(self) -> Serving:
-        self.wait_for(READY)
+        """Wait until the ports are open. Only a member with a quorum goes on to log `READY`."""
+        self.wait_for(LISTENING)
         return self
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int:

@@ -66,7 +66,7 @@ REFUSED: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "client url without port": (("--listen-client-urls", "http://h"), ("--listen-client-urls", "http://host:port")),
     "client url with path": (("--listen-client-urls", "http://h:1/x"), ("--listen-client-urls", "http://host:port")),
     "port out of range": (("--listen-client-urls", "http://h:65536"), ("--listen-client-urls", "65536")),
-    "port zero": (("--listen-peer-urls", "http://h:0"), ("--listen-peer-urls", "1 to 65535")),
+    "port zero": (("--initial-cluster", "default=http://h:0,n2=http://h:1"), ("--initial-cluster", "1 to 65535")),
     "no client url": (("--listen-client-urls", ""), ("--listen-client-urls", "is empty")),
     "url with a user": (("--listen-client-urls", "http://u:p@h:1"), ("--listen-client-urls", "http://host:port")),
     "member without a name": (("--initial-cluster", "=http://h:1"), ("--initial-cluster", "NAME=http://host:port")),

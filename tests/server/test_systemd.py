@@ -16,7 +16,7 @@ import pytest
 
 from raftkv.cli.serve.systemd import Systemd
 from tests.node.support import member
-from tests.server.process import Servers, Serving
+from tests.server.process import READY, Servers, Serving
 from tests.support import eventually
 
 pytestmark = pytest.mark.long
@@ -78,17 +78,20 @@ def test_a_node_without_a_quorum_asks_systemd_for_more_time(servers: Servers, sy
         data_dir = servers.directory / f"n{number}"
         return servers.start(*flags, "--initial-advertise-peer-urls", url, data_dir=data_dir, environment=variables)
 
-    start(1, environment(systemd)).ready()
+    first = start(1, environment(systemd)).ready()
     systemd.wait_for("STATUS=no leader")
     for _ in range(5):
         systemd.heard.clear()
         systemd.wait_for("WATCHDOG=1")
         systemd.wait_for("EXTEND_TIMEOUT_USEC=30000000")
         assert "READY=1" not in systemd.heard
+    assert not any(READY in line for line in first.lines)
 
-    start(2, {})
+    second = start(2, {})
 
     systemd.wait_for("READY=1")
+    first.wait_for(READY)
+    second.wait_for(READY)
 
 
 async def test_a_notification_is_repeated_if_systemds_socket_is_full(systemd: Listener, tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ def damage_of(place: Place, rng: random.Random) -> Damage:
 
 
 def is_ready_or_ended(cluster: LocalCluster) -> bool:
-    return has_ended(cluster, MEMBER) or "ready to serve" in "".join(cluster.log_tail(MEMBER, 40))
+    return has_ended(cluster, MEMBER) or "listening for clients" in "".join(cluster.log_tail(MEMBER, 40))
 
 
 @pytest.fixture

@@ -29,6 +29,7 @@ from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
 from raftkv.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag
+from raftkv.server.startup.free_ports import free_ports_chosen
 from raftkv.storage.data_dir import LOCK_FILE
 from raftkv.storage.owners import owner_kept
 
@@ -226,9 +227,10 @@ def serve(ctx: click.Context, /, **flags: Any) -> None:
             log.warning(
                 "--client-cert-file, --client-key-file have no effect here: a node needs no certificate to connect to its own client port"
             )
-        config = with_reachable_host(config)
-        with owner_kept(config.data_dir, like=config.data_dir / LOCK_FILE):
-            run_loop(run(config, join=flags["join"]))
+        with free_ports_chosen(config) as chosen:
+            config = with_reachable_host(chosen)
+            with owner_kept(config.data_dir, like=config.data_dir / LOCK_FILE):
+                run_loop(run(config, join=flags["join"]))
     except ConfigError as error:  # The error might concern a file that a flag names, and not the flag itself.
         name = str(error).partition(":")[0].removeprefix("--").replace("-", "_")
         where = said.where.get(name)

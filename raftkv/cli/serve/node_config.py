@@ -13,7 +13,7 @@ from raftkv.cli.serve import join as joining
 from raftkv.cli.units import parse_time
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
 from raftkv.errors import ConfigError, DataLostError
-from raftkv.net.addresses import check_no_login, parse_initial_cluster, parse_urls, without_ipv4_brackets
+from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
 from raftkv.net.tls_config import TlsConfig
 from raftkv.serve_flags import (
     CLIENT_TLS,
@@ -56,11 +56,12 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     if not flags["data_dir"]:
         refuse_start_beside_etcd(flags["name"])
     fields = _fields(NODE_FLAGS, flags)
-    initial_cluster = parse_initial_cluster(flags["initial_cluster"]) if flags["initial_cluster"] else {}
-    if initial_cluster == ETCDS_INITIAL_CLUSTER and flags["name"] not in initial_cluster:
-        initial_cluster = {}  # etcd's default value, which means a cluster of this node alone.
-    named = initial_cluster.get(flags["name"], ())
-    if named and are_same_places(named, fields["initial_advertise_peer_urls"] or fields["listen_peer_urls"]):
+    is_peer_port_free = any(map(has_port_0, fields["listen_peer_urls"]))
+    initial_cluster = _initial_cluster(flags, is_peer_port_free=is_peer_port_free)
+    named, advertised = initial_cluster.get(flags["name"], ()), fields["initial_advertise_peer_urls"]
+    if named and (
+        (is_peer_port_free and not advertised) or are_same_places(named, advertised or fields["listen_peer_urls"])
+    ):
         fields["initial_advertise_peer_urls"] = named
     quota = flags["quota_backend_bytes"]
     fields["quota_backend_bytes"] = QUOTA_BYTES_MAX if quota < 0 else min(quota, QUOTA_BYTES_MAX) or QUOTA_BYTES
@@ -84,6 +85,20 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     )
 
 
+def _initial_cluster(flags: dict[str, Any], *, is_peer_port_free: bool) -> dict[str, tuple[str, ...]]:
+    """Return the members of --initial-cluster; none if the flag only stands for a cluster of this node alone."""
+    listed, name = flags["initial_cluster"], flags["name"]
+    if not listed:
+        return {}
+    members = parse_initial_cluster(
+        listed,
+        is_existing=flags["initial_cluster_state"] == "existing",
+        allows_port_0=is_peer_port_free and "," not in listed,
+    )
+    is_etcds_default = members == ETCDS_INITIAL_CLUSTER and name not in members
+    return {} if is_etcds_default or any(map(has_port_0, members.get(name, ()))) else members
+
+
 def _fields(rows: Iterable[ServeFlag], flags: dict[str, Any]) -> dict[str, Any]:
     """Return the values of the flags that are simply copied to a field, by the name of the field."""
     return {row.field_name: _parsed(row, flags[row.key]) for row in rows if row.default is None}
@@ -91,7 +106,9 @@ def _fields(rows: Iterable[ServeFlag], flags: dict[str, Any]) -> dict[str, Any]:
 
 def _parsed(row: ServeFlag, value: Any) -> Any:
     if row.value == "URLS":
-        return tuple(dict.fromkeys(parse_urls(value, flag=row.name) if value else ()))
+        urls = dict.fromkeys(parse_urls(value, flag=row.name, allows_port_0=True) if value else ())
+        # Nobody can connect to port 0. Launchers advertise it if they do not care what is advertised.
+        return tuple(url for url in urls if row.name.startswith("--listen-") or not has_port_0(url))
     if row.value == "FILE":
         return Path(value) if value else None
     return _words(value) if row.value in LISTS else value

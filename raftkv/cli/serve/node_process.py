@@ -105,16 +105,20 @@ async def _run_until(
         server = Server(config, answers=answers_of)
         await server.start()
     voting = asyncio.create_task(joining.vote_when_ready(config, join, server.node)) if join else None
-    log.info("ready to serve client requests on %s", ", ".join(config.listen_client_urls))
-    if config.listen_client_http_urls:
-        log.info("JSON, health checks and metrics are served on %s", ", ".join(config.listen_client_http_urls))
+    _log_ports(server.config)
+    accompanying = systemd.accompany(
+        server.node,
+        is_announced=lambda: server.is_announced,
+        # Programs that start etcd wait for these words.
+        on_ready=lambda: log.info("ready to serve client requests on %s", ", ".join(config.listen_client_urls)),
+    )
+    reporting = asyncio.ensure_future(accompanying)
     beside = () if accompany is None else (accompany(server),)
-    waiting = [
-        asyncio.ensure_future(one) for one in (server.wait(), signalled.wait(), systemd.accompany(server.node), *beside)
-    ]
+    waiting = [asyncio.ensure_future(one) for one in (server.wait(), signalled.wait(), reporting, *beside)]
     await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
     if voting is not None:
         voting.cancel()
+    reporting.cancel()  # A node that stops must not report that it is ready.
     systemd.tell("STOPPING=1", "STATUS=stopping")
     log.info("stopping%s", ": handing leadership over" if signalled.is_set() else "")
     await server.stop()
@@ -124,3 +128,14 @@ async def _run_until(
         if task.done() and not task.cancelled():
             task.result()
     log.info("stopped")
+
+
+def _log_ports(config: ServerConfig) -> None:
+    for what, urls in (
+        ("listening for peers", config.listen_peer_urls),
+        ("JSON, health checks and metrics are served", config.listen_client_http_urls),
+        ("health checks and metrics are also served", config.listen_metrics_urls),
+        ("listening for clients", config.listen_client_urls),
+    ):
+        if urls:
+            log.info("%s on %s", what, ", ".join(urls))

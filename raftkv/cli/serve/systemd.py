@@ -16,7 +16,7 @@ import asyncio
 import logging
 import socket
 import threading
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import contextmanager, suppress
 
 from raftkv.errors import RequestError
@@ -37,6 +37,9 @@ READ_DATA_S_MAX = 3600.0
 _EXTEND = f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1e6:.0f}"
 ANSWER_S = 5.0
 """Timeout, in seconds, of one linearizable read, which checks whether the cluster answers."""
+ANNOUNCE_S = 5.0
+"""A member that serves is ready after this time even if the member table does not show it, as with a full disk."""
+ANNOUNCE_LOOK_S = 0.01
 
 
 class Systemd:
@@ -86,12 +89,26 @@ class Systemd:
             if self._address:
                 thread.join()
 
-    async def accompany(self, node: Node) -> None:
-        """Report the status until the node stops. Request more time until the cluster answers, then report `READY=1`."""
+    async def accompany(
+        self,
+        node: Node,
+        *,
+        is_announced: Callable[[], bool] = lambda: True,
+        on_ready: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Report the status until the node stops. Request more time until the member is ready, then report `READY=1`.
+
+        Args:
+            node: the running node.
+            is_announced: returns whether the member table shows this member.
+            on_ready: called once when the member is ready, also without systemd.
+        """
+        readiness = _wait_until_ready(node, is_announced, on_ready)
         if not self._address:
+            await readiness
             await asyncio.wait([node.stopped])
             return
-        serving: asyncio.Task[None] | None = asyncio.create_task(_serves(node), name="raftkv-serves")
+        serving: asyncio.Task[None] | None = asyncio.create_task(readiness, name="raftkv-serves")
         try:
             while not node.stopped.done():
                 if serving is not None and serving.done():
@@ -113,6 +130,16 @@ class Systemd:
         news = [f"STATUS={status}"] if status != self._status else []
         if self.tell("WATCHDOG=1", *others, *news):
             self._status = status
+
+
+async def _wait_until_ready(node: Node, is_announced: Callable[[], bool], on_ready: Callable[[], None]) -> None:
+    await _serves(node)
+    now = asyncio.get_running_loop().time
+    end = now() + ANNOUNCE_S
+    while not (is_announced() or node.stopped.done()) and now() < end:
+        await asyncio.wait([node.stopped], timeout=ANNOUNCE_LOOK_S)
+    if not node.stopped.done():
+        on_ready()
 
 
 async def _serves(node: Node) -> None:

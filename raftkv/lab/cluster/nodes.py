@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import sys
 import time
@@ -18,7 +19,8 @@ from raftkv.lab.cluster.process import TOKEN_VARIABLE, ProcessRef, exit_status, 
 from raftkv.lab.cluster.state import ClusterState, NodeState
 from raftkv.lab.errors import LabError
 
-NODE_READY_TEXT = "ready to serve client requests"
+NODE_LISTENS = re.compile("listening for clients|ready to serve client requests")
+"""The log line of a node whose ports are open, even without a quorum. Older releases log only the second text."""
 _PROXY_DEADLINE_S = 60.0
 _POLL_S = 0.01
 _LOG_LINES_SHOWN = 12
@@ -93,14 +95,14 @@ class Launcher:
             time.sleep(_POLL_S)
 
     def wait_ready(self, nodes: Sequence[NodeState], *, deadline_s: float) -> None:
-        """Wait until the log of each node says that it serves clients.
+        """Wait until the log of each node says that it accepts clients.
 
         Raises:
             LabError: a node has ended, or is not ready in time. The message has the last lines of its log.
         """
         end = time.monotonic() + deadline_s
         for node in nodes:
-            while NODE_READY_TEXT not in logs.read_from(self.log_path(node.name), node.log_offset):
+            while not NODE_LISTENS.search(logs.read_from(self.log_path(node.name), node.log_offset)):
                 if not node.alive:
                     status = exit_status(node.process.pid) if node.process is not None else None
                     raise LabError(

@@ -4,7 +4,7 @@
                                                                └─► http1.py ──────────► plain HTTP
 
 Ports are opened before the node starts, so that a port in use prevents the start. The node accepts connections when it
-is ready to serve requests.
+has started, even if its cluster has no leader yet.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ from raftkv.server.membership import (
 )
 from raftkv.server.parts import Parts
 from raftkv.server.services.all_services import AllServices
+from raftkv.server.startup.free_ports import publish_peer_urls
 from raftkv.server.startup.only_voter import confirm_only_voter
 from raftkv.server.startup.reachable import with_current_host
 from raftkv.server.startup.rebuilding import leave_when_outvoted, regain_vote
@@ -43,6 +44,8 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
         unreachable=transport.unreachable,
     )
     yield "publish", publishing
+    if config.has_chosen_peer_port:
+        yield "publish-peer-urls", publish_peer_urls(node, config.peer_urls)
     yield "lineage", parts.guard.run(transport.announce)
     yield "founder", parts.guard.record_founder()
     yield "directory", _watch_directory(parts.directory)

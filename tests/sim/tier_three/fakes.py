@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from raftkv.cli.serve import join, node_process
+from raftkv.cli.serve import join, node_process, systemd
 from raftkv.client.transport import channel
 from raftkv.errors import Unavailable
 from raftkv.net.listeners import listener
@@ -142,6 +142,8 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         Pace: {"_ping": _nothing},
         transport: {"DIAL_WAIT_MAX_S": 1.0},
         join: {"bound_sockets": network.bound_sockets},
+        # Readiness only causes a log line here, and its reads would change what each seed reproduces.
+        systemd: {"_wait_until_ready": lambda *_: asyncio.sleep(0)},
         node_process: {
             "answers_of": lambda _: Answers(clients=listener.NOTHING_BUT_GRPC, monitors=listener.NOTHING_BUT_GRPC)
         },
