@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+import raftkv
+from raftkv.errors import DeadlineExceeded, Unavailable
 from raftkv.lab.cluster import probe
 from tests.failover.conftest import PATIENT, Start
 from tests.failover.load import load, write
@@ -50,6 +52,8 @@ def test_no_write_is_acknowledged_while_two_of_three_nodes_are_dead(start_cluste
     with load(cluster):
         first, second, last = cluster.names
         cluster.kill(first, second)
+        with raftkv.connect(cluster.endpoint(last)) as kv, pytest.raises((Unavailable, DeadlineExceeded)):
+            kv.put("alone", "", timeout=1.0)
         wait_for(lambda: cluster.leader() is None, f"{last} without a quorum stops leading")
         cluster.restart(first)
         cluster.wait_for_leader()

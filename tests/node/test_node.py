@@ -40,7 +40,7 @@ from tests.node.support import (
     settled,
     submitted,
 )
-from tests.state.machine.support import batch, everything, get, put
+from tests.state.machine.support import batch, compact, everything, get, put
 from tests.support import eventually
 
 # Alone
@@ -165,8 +165,15 @@ async def test_a_late_response_is_dropped(tmp_path: Path) -> None:
 
 async def test_compacted_waits_for_the_physical_removal(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
-        await only.put(b"key")
+        for _ in range(3):
+            written = await submitted(only, *(b"key%d" % number for number in range(500)))
+        revision = written[-1].header.revision
+        await only.node.submit(commands(compact(revision)), 1, caller=NOBODY, timeout_s=TIMEOUT_S)
+        assert only.machine.removed_revision < revision
+
         await only.node.compacted(timeout_s=TIMEOUT_S)
+
+        assert only.machine.removed_revision == revision
 
 
 async def test_hash_kv_returns_the_state_machines_hash(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import os
 import socket
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -137,6 +138,10 @@ def test_systemds_socket_may_be_abstract_and_is_not_inherited() -> None:
     assert variables == {"HOME": "/"}
 
 
-def test_without_systemd_no_notification_is_sent() -> None:
-    with Systemd.from_environment({}, pid=1).starting():
-        Systemd().tell("READY=1")
+def test_without_systemd_no_notification_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftkv.cli.serve.systemd.socket", None)  # Any use of it raises an error.
+    absent, threads = Systemd.from_environment({}, pid=1), set(threading.enumerate())
+
+    with absent.starting():
+        assert not absent.tell("READY=1")
+        assert set(threading.enumerate()) <= threads

@@ -17,6 +17,7 @@ from raftkv.raft.types import Membership, SnapshotMeta
 from raftkv.state.machine import Bootstrap, StateMachine, read_seal, verify_snapshot
 from raftkv.state.machine.snapshot import INCOMING_FILE, stage
 from tests.state.machine.support import BOOTSTRAP, apply, compact, delete, everything, get, open_machine, put
+from tests.support import WAIT_S
 
 
 def filled(path: Path, count: int = 50) -> StateMachine:
@@ -92,10 +93,14 @@ def test_the_database_map_grows_only_after_a_snapshot_has_ended(tmp_path: Path) 
 
 def test_an_unneeded_snapshot_can_be_closed(tmp_path: Path) -> None:
     machine = filled(tmp_path / "one", 1)
+    unneeded = machine.prepare_snapshot()  # The garbage collector would close it, too.
 
-    machine.prepare_snapshot().close()
+    unneeded.close()
 
-    machine.close()  # Would wait forever for an open reader.
+    closing = threading.Thread(target=machine.close, daemon=True)  # It waits forever for an open reader.
+    closing.start()
+    closing.join(WAIT_S)
+    assert not closing.is_alive()
 
 
 def test_the_trailer_of_a_snapshot_describes_the_file(tmp_path: Path) -> None:
