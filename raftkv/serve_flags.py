@@ -449,12 +449,14 @@ _TLS: Final = (
         "YEARS",
         clients="Validity period of the certificates that --auto-tls and --peer-auto-tls create.",
     ),
-    _tls("tls_min_version", "VERSION", clients=f"Minimum TLS version: {' or '.join(TLS_VERSIONS)}."),
-    _tls("tls_max_version", "VERSION", clients="Maximum TLS version.", shown="the highest"),
+    _tls(
+        "tls_min_version", "VERSION", clients=f"Minimum TLS version, also between members: {' or '.join(TLS_VERSIONS)}."
+    ),
+    _tls("tls_max_version", "VERSION", clients="Maximum TLS version for clients.", shown="the highest"),
     _tls(
         "cipher_suites",
         "SUITES",
-        clients="Allowed cipher suites for TLS 1.2, by their names in Go.",
+        clients="Allowed cipher suites for TLS 1.2, also between members, by their names in Go.",
         shown="the safe ones",
     ),
     _tls(

@@ -43,9 +43,7 @@ def make_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
         ConfigError: a file is invalid; the message names its flag and the reason.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = _VERSIONS[config.tls_min_version or "TLS1.2"]
-    context.maximum_version = _VERSIONS[config.tls_max_version]
-    _choose_suites(context, config)
+    _choose_versions_and_suites(context, config)
     context.set_alpn_protocols(PROTOCOLS)
     context.sslobject_class = TellingHandshake
     # Disable the resumption of TLS sessions. A client that resumes a session does not send its CA certificates again,
@@ -69,7 +67,7 @@ def make_client_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
         ConfigError: a file is invalid; the message names its flag and the reason.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    _choose_versions_and_suites(context, config)
     context.set_alpn_protocols(PROTOCOLS[:1])
     if config.client_cert_file and config.client_key_file:
         flags = config.flag("client_cert_file"), config.flag("client_key_file")
@@ -107,8 +105,10 @@ def date_remark(pair: ServerPair, now: datetime) -> str:
     return f"{pair.certificate_flag}: {pair.certificate} {trouble}: {who} will refuse it"
 
 
-def _choose_suites(context: ssl.SSLContext, config: TlsConfig) -> None:
-    """Set the allowed cipher suites of TLS 1.2. The cipher suites of TLS 1.3 are always enabled."""
+def _choose_versions_and_suites(context: ssl.SSLContext, config: TlsConfig) -> None:
+    """Set the allowed versions, and the cipher suites of TLS 1.2. The cipher suites of TLS 1.3 are always enabled."""
+    context.minimum_version = _VERSIONS[config.tls_min_version or "TLS1.2"]
+    context.maximum_version = _VERSIONS[config.tls_max_version]
     if config.cipher_suites and not config.openssl_suites:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         return

@@ -6,6 +6,7 @@ import logging
 import ssl
 from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -40,10 +41,13 @@ def open_tls(config: ServerConfig) -> Tls | None:
 def open_peer_tls(config: ServerConfig) -> Tls | None:
     """Load the certificate for peers, even if this node listens without TLS: other members might require it.
 
+    As in etcd, --tls-min-version and --cipher-suites also apply to peers. --tls-max-version does not, so that any two
+    members can agree on TLS 1.3, whatever their flags and certificates are.
+
     Raises:
         ConfigError: a file is invalid; the message names its flag.
     """
-    tls = config.peer_tls
+    tls = replace(config.peer_tls, tls_min_version=config.tls.tls_min_version, cipher_suites=config.tls.cipher_suites)
     if tls.cert_file and tls.key_file:
         return Tls(tls, ServerPair(tls.cert_file, tls.key_file, tls.flag("cert_file"), tls.flag("key_file")))
     if not tls.auto_tls:
