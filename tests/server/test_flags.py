@@ -311,7 +311,8 @@ def test_a_node_starts_with_etcds_environment_file(servers: Servers) -> None:
     assert serving.stop() == 0
 
 
-def test_a_configuration_file_alone_configures_a_node(servers: Servers) -> None:
+@pytest.mark.parametrize("by", ["flag", "variable"])
+def test_a_configuration_file_alone_configures_a_node(servers: Servers, by: str) -> None:
     client, peer = servers.ports(2)
     text = (
         f"name: n5\ndata-dir: elsewhere\nlisten-client-urls: http://127.0.0.1:{client}\nlog-outputs: [stderr, node.log]\n"
@@ -319,7 +320,8 @@ def test_a_configuration_file_alone_configures_a_node(servers: Servers) -> None:
     )
     (servers.directory / "etcd.yml").write_bytes(text.replace("\n", "\r\n").encode("utf-8-sig"))
 
-    serving = servers.run(environment={"ETCD_CONFIG_FILE": "etcd.yml"}).ready()
+    flags, variables = (("--config-file", "etcd.yml"), {}) if by == "flag" else ((), {"ETCD_CONFIG_FILE": "etcd.yml"})
+    serving = servers.run(*flags, environment=variables).ready()
 
     api = Api(f"127.0.0.1:{client}")
     assert api.put(b"k", b"x" * 4096).text == "etcdserver: request is too large"

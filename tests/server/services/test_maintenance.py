@@ -341,7 +341,7 @@ def falsify_last_write(state: Path, key: bytes, value: bytes) -> None:
 
 
 def test_a_node_with_different_data_is_found_and_copies_the_data_of_the_others() -> None:
-    with LocalCluster.temporary(nodes=3, proxy=False, flags=("--corrupt-check-time", "1s")) as cluster:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=("--experimental-corrupt-check-time", "1s")) as cluster:
         cluster.start()
         cluster.wait_for_leader()
         apis = {name: Api(endpoint) for name, endpoint in cluster.endpoints.items()}

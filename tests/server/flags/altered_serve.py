@@ -1,0 +1,31 @@
+"""`raftkv serve` for tests of flags whose effect needs five minutes, or a state machine that hangs.
+
+python -m tests.server.flags.altered_serve FLAGS
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+
+from raftkv.cli import main
+from raftkv.server.background.compaction import ByRevision
+from raftkv.state.machine import StateMachine
+
+COMMAND = (sys.executable, "-m", "tests.server.flags.altered_serve")
+HANGING_KEY = b"this key is never applied"
+
+apply_in_steps = StateMachine.apply_in_steps
+
+
+def apply_or_hang(machine, entries, *arguments, **options):
+    if any(HANGING_KEY in entry.data for entry in entries):
+        threading.Event().wait()
+    return apply_in_steps(machine, entries, *arguments, **options)
+
+
+if __name__ == "__main__":
+    ByRevision.look_s = 0.1
+    StateMachine.apply_in_steps = apply_or_hang
+    sys.argv[1:1] = ["serve"]
+    main()
