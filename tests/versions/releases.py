@@ -32,6 +32,7 @@ RELEASES: Final = (
     Release("efda7436c3ad92bbd8af8768611e31e44be4c0a9", cluster_version=4),
     Release("55c204a5bf6c3350aa5b1de561181624b0580cd3", cluster_version=6),
     Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7),
+    Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
 )
 """Oldest first. To test a new release, add a line."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -13,9 +14,10 @@ from tests.versions.clusters import DEADLINE_S, connect, endpoints_of, kill_and_
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, since, wait_until_ready
 
-pytestmark = [pytest.mark.long, since("55c204a")]
+pytestmark = pytest.mark.long
 
 
+@since("55c204a")
 def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -40,6 +42,7 @@ def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
         assert kv.count(prefix="mails/") == 0
 
 
+@since("55c204a")
 def test_workers_of_a_release_and_of_today_share_a_queue(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -68,6 +71,7 @@ def test_workers_of_a_release_and_of_today_share_a_queue(
         assert kv.require("sent/failed once").text == "2"
 
 
+@since("55c204a")
 def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_every_period_once(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -88,3 +92,29 @@ def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_eve
     assert periods == list(range(periods[0], periods[0] + len(runs)))
     assert {run.version for run in runs} == {1}
     assert int(runs[2].text) > 1, "the interrupted run is repeated"
+
+
+@since("d7366b5")
+def test_delayed_jobs_of_a_release_keep_their_times_and_their_ids(
+    released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    cluster = start_cluster(released, nodes=1)
+    with released.run("leave_delayed_jobs.py", endpoints_of(cluster)) as worker:
+        wait_until_ready(worker)
+    kill_and_start_with(cluster, today)
+
+    with connect(cluster) as kv:
+        queue = kv.queue("mails", ttl=int(DEADLINE_S))
+        queue.put("a duplicate", id="distant")
+        for _ in range(3):
+            job = queue.get(timeout=DEADLINE_S)
+            job.done(kv.op.put(f"sent/{job.text}", ""))
+
+        sent = [item.name.removeprefix("sent/") for item in kv.range(prefix="sent/")]
+        assert sent == ["soon", "soon, from a transaction", "soon, with an ID"]
+        assert queue.counts() == {"waiting": 0, "running": 0, "delayed": 2, "failed": 0}
+        distant, paused = queue.find("distant"), queue.find("paused")
+        assert (distant.text, distant.due_at) == ("in 2100", datetime(2100, 1, 1, tzinfo=UTC))
+        assert (paused.attempts, paused.error) == (1, "no such customer")
+        assert paused.due_at > datetime.now(UTC) + timedelta(hours=12)
+        assert [queue.delete("distant"), queue.delete("paused"), kv.count(prefix="mails/")] == [True, True, 0]
