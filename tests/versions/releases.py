@@ -18,10 +18,15 @@ PROGRAMS: Final = Path(__file__).with_name("programs")
 
 @dataclass(frozen=True)
 class Release:
-    """A released commit, and the highest cluster version that it supports."""
+    """A released commit, and the highest cluster version that it supports.
+
+    An interim build stands for a cluster version that no release has as its highest. It takes part in the tests of
+    upgrades, data and protocols, but not in those of single features (`since`).
+    """
 
     commit: str
     cluster_version: int
+    is_interim: bool = False
 
     def __str__(self) -> str:
         return self.commit[:7]
@@ -31,7 +36,7 @@ RELEASES: Final = (
     Release("15439ec90da1714a03a89eb170bd6960e55f184f", cluster_version=1),
     Release("efda7436c3ad92bbd8af8768611e31e44be4c0a9", cluster_version=4),
     Release("55c204a5bf6c3350aa5b1de561181624b0580cd3", cluster_version=6),
-    Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7),
+    Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7, is_interim=True),
     Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
 )
 """Oldest first. To test a new release, add a line."""
@@ -39,7 +44,7 @@ RELEASES: Final = (
 
 def since(first: str) -> pytest.MarkDecorator:
     """Run a test only with the release that has introduced a feature, and with all later releases."""
-    return _only(RELEASES[_position(first) :])
+    return _only(tuple(release for release in RELEASES[_position(first) :] if not release.is_interim))
 
 
 def before(first: str) -> pytest.MarkDecorator:
