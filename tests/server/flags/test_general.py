@@ -1,4 +1,4 @@
-"""Flags for addresses, the log, the history and tokens."""
+"""Flags for addresses, the log, the history, watches and tokens."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from tests.server.flags.nodes import urls
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import WAIT_S, Servers, Serving, servers_in
+from tests.server.watching import watching
 from tests.state.auth.signing_in import Side
 from tests.support import wait_for
 
@@ -45,6 +46,7 @@ def flagged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Flagged]:
             *("--name", "pantry", "--data-dir", "shelf", "--host-whitelist", "page.test"),
             *("--debug", "--log-format", "json", "--log-outputs", "stderr,node.log"),
             *("--limit-history", "--quota-backend-bytes", str(QUOTA_BYTES)),
+            *("--experimental-watch-progress-notify-interval", "100ms"),
         )
         yield Flagged(node.ready(), given)
 
@@ -87,6 +89,15 @@ def test_a_node_writes_debug_lines_as_json_to_a_file(flagged: Flagged) -> None:
         wait_for(lambda: {"debug", "info"} <= {event["level"] for event in events()}, "lines of both levels")
 
     assert {event["name"] for event in events()} == {"pantry"}
+
+
+def test_an_idle_watch_gets_progress_notifications_with_etcds_older_name_of_the_flag(flagged: Flagged) -> None:
+    with closing(Api(flagged.node.endpoint)) as api, watching(api) as stream:
+        created = stream.created(b"idle", progress_notify=True)
+
+        progress = stream.next(WAIT_S)
+
+    assert (progress.watch_id, progress.canceled, len(progress.events)) == (created.watch_id, False, 0)
 
 
 def test_with_limit_history_a_node_compacts_before_its_quota_is_full(kv: raftkv.Client) -> None:
