@@ -58,7 +58,7 @@ class Pair:
     def __init__(self, theirs: Api, ours: Api) -> None:
         self._theirs, self._ours = theirs, ours
         self._watches = BothWatch(theirs, ours)
-        self._compacted = 0
+        self._compacted = -1
         self.revision = 1
         self.run = Run()
 
@@ -99,7 +99,7 @@ class Pair:
             case rpc_pb2.WatchCreateRequest():
                 request = rpc_pb2.WatchCreateRequest()
                 request.CopyFrom(step.request)
-                self._watches.create(request, self._compacted)
+                self._watches.create(request, max(0, self._compacted))
             case rpc_pb2.WatchCancelRequest():
                 self._watches.cancel(step.request, self.revision)
 

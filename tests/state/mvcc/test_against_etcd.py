@@ -115,11 +115,12 @@ def only_revisions(message: Any) -> Any:
 def hash_of_compacted(request: Any, revision: int, compact_revision: int) -> Any:
     """The answer to a HashKV up to the compact revision by `hashByRev` of etcd 3.7; None for any other request.
 
-    A running etcd is no judge here: 3.4 refuses the compact revision, and later ones answer from a cache.
+    A running etcd is no judge here: 3.4 refuses the compact revision, and later ones answer from a cache,
+    even for 0 (the current revision) after a compaction at 0.
     """
-    if not isinstance(request, rpc.HashKVRequest) or not 0 < request.revision <= compact_revision:
+    if not isinstance(request, rpc.HashKVRequest) or not 0 <= request.revision <= compact_revision:
         return None
-    if request.revision < compact_revision:
+    if 0 < request.revision < compact_revision:
         return int(Code.OUT_OF_RANGE), COMPACTED
     return rpc.HashKVResponse(header=rpc.ResponseHeader(revision=revision), compact_revision=compact_revision)
 
