@@ -26,6 +26,10 @@ TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 """Source: linux/if_tun.h."""
 QUEUE_S = 0.1
 """A packet that would wait longer for its sender's link is dropped, as by a router."""
+URGENT = ("setsid", "nice", "-n", "-20")
+"""Runs a command ahead of the other work on this host, because a process that waits for a processor looks like a broken
+link. Linux can share the processors between sessions first, and then a nice value counts only within its session.
+"""
 
 
 @dataclass(frozen=True)
@@ -43,7 +47,7 @@ def distant_hosts(count: int, link: Link) -> Iterator[Sequence[Host]]:
     with ExitStack() as stack:
         hosts = [Host(f"10.0.0.{number}", namespace(stack)) for number in range(1, count + 1)]
         arguments = [*map(str, astuple(link)), *(str(host.pid) for host in hosts)]
-        command = ["unshare", "--net", sys.executable, "-m", __name__, *arguments]
+        command = [*URGENT, "unshare", "--net", sys.executable, "-m", __name__, *arguments]
         network = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         stack.callback(network.kill)
         assert network.stdout is not None
