@@ -4,10 +4,8 @@ refused.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
-from functools import wraps
-from typing import Any
 
 import pytest
 
@@ -15,10 +13,10 @@ import raftkv
 from raftkv.errors import FailedPrecondition
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
+from tests.failover.conftest import PATIENT
 from tests.failover.load import load, write
 from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
-from tests.server.services.test_flight import events, record
 from tests.server.test_etcdctl import etcdctl
 
 pytestmark = pytest.mark.long
@@ -29,7 +27,7 @@ NOT_LEADER = Failed("FAILED_PRECONDITION", "etcdserver: not leader")
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster.temporary(nodes=3, proxy=False) as cluster:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=PATIENT) as cluster:
         cluster.up()
         yield cluster
 
@@ -38,32 +36,6 @@ def cluster() -> Iterator[LocalCluster]:
 def ids(cluster: LocalCluster) -> dict[str, int]:
     with raftkv.connect(",".join(cluster.endpoints.values()), timeout=30.0) as kv:
         return {member.name: member.id for member in kv.members()}
-
-
-def steadily(test: Callable[..., None]) -> Callable[..., None]:
-    """Repeat a test that failed while members campaigned because of a busy host."""
-
-    @wraps(test)
-    def try_again(cluster: LocalCluster, **fixtures: Any) -> None:
-        while True:
-            before = leaders_missed(cluster)
-            try:
-                return test(cluster=cluster, **fixtures)
-            except Exception:
-                if leaders_missed(cluster) == before:
-                    raise
-
-    return try_again
-
-
-def leaders_missed(cluster: LocalCluster) -> int:
-    """How often members have campaigned because they lost their leader, without transfers."""
-    with ExitStack() as stack:
-        apis = [Api(endpoint) for endpoint in cluster.endpoints.values()]
-        for api in apis:
-            stack.callback(api.close)
-        found = [event for api in apis for event in events(list(record(api).lines))]
-    return sum(event["kind"] == "campaign" and event["cause"] in ("silence", "leader gone") for event in found)
 
 
 def follower_of(cluster: LocalCluster, leader: str) -> str:
@@ -78,7 +50,6 @@ def ask(endpoint: str, target: int) -> object:
 
 
 @needs("etcdctl")
-@steadily
 def test_etcdctl_move_leader_prints_the_same_as_with_etcd(cluster: LocalCluster, ids: dict[str, int]) -> None:
     leader = cluster.wait_for_leader()
     follower = follower_of(cluster, leader)
@@ -90,7 +61,6 @@ def test_etcdctl_move_leader_prints_the_same_as_with_etcd(cluster: LocalCluster,
     assert cluster.wait_for_leader() == follower
 
 
-@steadily
 def test_leadership_is_moved_only_by_the_leader_and_only_to_a_voter(cluster: LocalCluster, ids: dict[str, int]) -> None:
     leader = cluster.wait_for_leader()
     follower = follower_of(cluster, leader)
@@ -102,7 +72,6 @@ def test_leadership_is_moved_only_by_the_leader_and_only_to_a_voter(cluster: Loc
     assert cluster.wait_for_leader() == leader
 
 
-@steadily
 def test_the_client_library_moves_the_leader(cluster: LocalCluster, ids: dict[str, int]) -> None:
     leader = cluster.wait_for_leader()
     follower = follower_of(cluster, leader)
@@ -115,7 +84,6 @@ def test_the_client_library_moves_the_leader(cluster: LocalCluster, ids: dict[st
         assert kv.status(cluster.endpoint(follower)).is_leader
 
 
-@steadily
 def test_no_request_fails_while_leadership_moves_under_load(cluster: LocalCluster, ids: dict[str, int]) -> None:
     with load(cluster) as traffic:
         for _ in range(6):
@@ -127,7 +95,6 @@ def test_no_request_fails_while_leadership_moves_under_load(cluster: LocalCluste
     assert (counts.refused, counts.unknown) == (0, 0)
 
 
-@steadily
 def test_a_leader_stays_if_the_target_of_a_transfer_is_down(cluster: LocalCluster, ids: dict[str, int]) -> None:
     leader = cluster.wait_for_leader()
     follower = follower_of(cluster, leader)
