@@ -36,7 +36,7 @@ spec:
           env:
             - name: RAFTKV_ENDPOINTS
               value: raftkv-0.raftkv-peers:2379,raftkv-1.raftkv-peers:2379,raftkv-2.raftkv-peers:2379
-          command: [raftkv, backup, run, $(ARCHIVE), --work-dir, /var/lib/raftkv/standby, --keep, 7d]
+          command: [raftkv, backup, run, $(ARCHIVE), --work-dir, /var/lib/raftkv/standby]
           resources:
             requests: {cpu: 500m, memory: 512Mi}
           securityContext:

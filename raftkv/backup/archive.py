@@ -6,6 +6,7 @@
     000002/parts/00000007-RANDOM/000000      a part of its snapshot
     000002/status                            Status, which is replaced
     expired/000002-00000005                  everything before this base may be missing
+    retention                                Retention, which is replaced
 
 Numbers begin at 1 and have no gaps, so the next object is found without a list, and a missing one is noticed.
 """
@@ -39,6 +40,7 @@ T = TypeVar("T")
 Progress = Callable[[str, int, int], None]
 """Called often during long work with its description, the steps done and all steps. An exception ends the work."""
 
+RETENTION: Final = "retention"
 PARALLEL: Final = 8
 TICK_S: Final = 0.1
 DAMAGED_TAIL_MAX: Final = 100
@@ -136,7 +138,7 @@ class Archive:
         try:
             return self.place.get(name) is not None
         except Unreadable:
-            return name in self.place.names(name.rpartition("/")[0])
+            return "/" not in name or name in self.place.names(name.rpartition("/")[0])
 
     def content(self, name: str) -> bytes:
         data = self.place.get(name)
@@ -161,6 +163,13 @@ class Archive:
         """Store an object. Returns False if it exists, unless `replaces` is set."""
         data = content if isinstance(content, bytes) else content.SerializeToString()
         return self.place.put(name, wrap(name, data, self._keys), replaces=replaces)
+
+    def renew(self, name: str) -> None:
+        """Encrypt an object with the current key, if it has an older one."""
+        try:
+            Archive(self.place, self._keys[:1]).content(name)
+        except MissingKey:
+            self.write(name, self.content(name), replaces=True)
 
     def timeline(self, number: int, damage: list[str] | None = None) -> Timeline:
         """Return the description of a timeline. If its object is damaged, or its key was retired, the copy in a base is

@@ -20,6 +20,7 @@ from raftkv.errors import RaftkvError, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.backup_pb2 import Base, Stamp, Timeline
+from raftkv.server.host import machine_id
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.export import read_export
 from raftkv.state.machine.restoring import copy_state, snapshot_status
@@ -38,6 +39,7 @@ RETRY_MIN_S: Final = 1.0
 RETRY_MAX_S: Final = 3600.0
 RETRY_FACTOR: Final = 10
 """After a failure, the pause is at least this many times as long as the download, which is work for a member."""
+FUTURE_S: Final = 60.0
 CONFIRM_S: Final = 60.0
 PAUSE_S: Final = 0.05
 
@@ -136,6 +138,8 @@ class BaseKeeper:
             return "the cluster was upgraded"
         if span.log_bytes - base.log_bytes > max(LOG_BYTES_MIN, base.size_bytes):
             return "the log has outgrown the last one"
+        if base.stamp.begin - contact.stamp.end > FUTURE_S:
+            return "the last one has a time in the future"
         return "the last one is old" if contact.stamp.end - base.stamp.end > self._options.base_every_s else ""
 
     def _store(self, span: Span, contact: Contact, why: str) -> None:
@@ -157,6 +161,7 @@ class BaseKeeper:
             self._download_s = time.monotonic() - began
             base.parts = math.ceil(base.size_bytes / PART_BYTES)
             end = self._next_contact(span, base).stamp.end
+            base.boot, base.uptime_s = machine_id(), time.monotonic()
             revision = snapshot_status(self._path).summary.revision
             self._upload(span, base)
             index = self._index_of_snapshot(span, index_min=max(span.end.index, contact.stamp.index))

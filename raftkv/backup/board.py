@@ -21,10 +21,10 @@ PROBLEM_CHARACTERS_MAX: Final = 500
 
 @dataclass(frozen=True, kw_only=True)
 class Options:
-    """The flags of `raftkv backup run`. `keep_s` is 0 if nothing is deleted."""
+    """The flags of `raftkv backup run`. `keep_s` is 0 to delete nothing, and None for the archive's retention."""
 
     interval_s: float = 1.0
-    keep_s: float = 7 * DAY_S
+    keep_s: float | None = None
     base_every_s: float = DAY_S
     verify_every_s: float = DAY_S
     buffer_bytes: int = 1 << 30
@@ -87,6 +87,16 @@ class Board:
         """Whether the archive can restore everything that was committed when `is_ending` was set."""
         confirmed = self.confirmed()
         return bool(confirmed and self.base_of(confirmed[0]) and 0 < self.last_index <= confirmed[0].end.index)
+
+    def overdue(self, options: Options, moment: float) -> str:
+        """Return the work that was due at this time, and is not done yet; empty if there is none."""
+        if (confirmed := self.confirmed()) is None or (base := self.base_of(confirmed[0])) is None:
+            return ""
+        span, contact = confirmed
+        if min(moment, contact.stamp.end) - base.stamp.end > options.base_every_s:
+            return "a new snapshot"
+        verified_at = self.verified_at or span.status.verified_at or span.timeline.stamp.end
+        return "the check of all objects" if moment - verified_at > options.verify_every_s else ""
 
     def status(self, archive: str) -> Status:
         problems = sorted(set(self.problems.copy().values()) - {""})

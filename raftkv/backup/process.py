@@ -16,6 +16,7 @@ from raftkv.backup.archive import Archive, status_name
 from raftkv.backup.bases import BaseKeeper
 from raftkv.backup.board import Board, Options, log
 from raftkv.backup.errors import BackupError
+from raftkv.backup.retention import RetentionKeeper
 from raftkv.backup.source import Source, ask
 from raftkv.backup.standby import StandbyKeeper
 from raftkv.backup.verifying import Verifier
@@ -32,7 +33,7 @@ REPORT_TIMEOUT_S: Final = 0.5
 STATUS_S: Final = 60.0
 """Interval between two writes of the status object, unless it has important news."""
 END_S: Final = 10.0
-"""Time for storing the last writes, and a first base, at an orderly end."""
+"""Time for storing the last writes, and for work that is overdue, at an orderly end."""
 END_FAILING_S: Final = 5.0
 """The same for a process that cannot read the cluster's log or open the archive."""
 STOP_S: Final = 10.0
@@ -79,6 +80,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
         tasks: dict[str, tuple[Callable[[], None], float, float]] = {
             "bases": (bases.step, PAUSE_S, 60.0),
             "verifying": (Verifier(archive, board, options).step, 5 * PAUSE_S, 600.0),
+            "retention": (RetentionKeeper(archive, board, options).step, PAUSE_S, 60.0),
             "status": (status.step, PAUSE_S, STATUS_S),
         }
         threads = [
@@ -91,7 +93,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
             for task, (step, pause_s, retry_s) in tasks.items()
         ]
         try:
-            _wait_for_end(board)
+            _wait_for_end(board, options)
         finally:
             board.stopping.set()
             deadline = time.monotonic() + STOP_S
@@ -104,16 +106,20 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
         log.error("stopping: the last writes might be missing from %s: %s", archive, why)
 
 
-def _wait_for_end(board: Board) -> None:
-    """Wait until the process is asked to end, and then until the last writes are stored, or the time is up."""
+def _wait_for_end(board: Board, options: Options) -> None:
+    """Wait until the process is asked to end, and then until the last writes are stored, or the time is up. Work that is
+    overdue is finished, too, because the process of a short program has no other time for it.
+    """
     while not board.is_ending:
         if board.stopping.wait(PAUSE_S):
             return
-    began = time.monotonic()
-    while not board.has_last_writes:
+    began, asked_at = time.monotonic(), time.time()
+    while not board.has_last_writes or board.overdue(options, asked_at):
         is_failing = board.problems.get("receiving" if board.contact else shipping.TASK)
         if time.monotonic() - began > (END_FAILING_S if is_failing else END_S) or board.stopping.wait(PAUSE_S):
-            return
+            break
+    if board.has_last_writes and (work := board.overdue(options, asked_at)):
+        board.set_problem("ending", f"{work} is overdue, because the backup process has not run long enough for it")
 
 
 def _report(caller: Caller, status: Status) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from raftkv.backup import retention
 from raftkv.backup.archive import Archive, Span, copy_of, segment_name, timeline_name
 from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage, Unreadable
@@ -88,7 +89,9 @@ class Shipper:
         self._work.check_archive(self._archive)
         numbers = self._archive.timeline_numbers()
         if not numbers:
-            return self._begin(self._source.present(), 0, "the first backup")
+            present = self._source.present()
+            retention.store_first(self._archive, self._options)
+            return self._begin(present, 0, "the first backup")
         try:
             span = self._archive.span(numbers[-1])
         except Unreadable:

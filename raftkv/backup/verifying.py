@@ -1,4 +1,4 @@
-"""Reads and checks every object of an archive, and deletes the objects that have expired."""
+"""Reads and checks every object of an archive, which must precede each deletion."""
 
 from __future__ import annotations
 
@@ -8,20 +8,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from raftkv.backup.archive import (
-    Archive,
-    Progress,
-    Span,
-    base_name,
-    expired_name,
-    in_parallel,
-    part_name,
-    segment_name,
-    timeline_name,
-)
-from raftkv.backup.board import Board, Options, log
+from raftkv.backup import retention
+from raftkv.backup.archive import Archive, Progress, Span, in_parallel, part_name, segment_name
+from raftkv.backup.board import Board, Options
 from raftkv.backup.errors import BackupError, Damage
-from raftkv.pb.backup_pb2 import Base
 
 
 @dataclass(frozen=True, order=True)
@@ -42,6 +32,10 @@ def verify(archive: Archive, spans: Sequence[Span | Damage], progress: Progress)
             continue
         for base, text in _faults_of(archive, span, progress):
             faults.setdefault(text, Fault(span.number, base, text))
+    try:
+        retention.stored_in(archive)
+    except Damage as error:
+        faults[str(error)] = Fault(0, 0, str(error))
     return sorted(faults.values())
 
 
@@ -73,48 +67,6 @@ def _base_before(span: Span, segment: int) -> int:
     return max((base.number for base in span.bases if base.segment <= segment), default=0)
 
 
-def expire(
-    archive: Archive, spans: Sequence[Span | Damage], faults: Sequence[Fault], before: float, progress: Progress
-) -> None:
-    """Delete what no restore to a time after `before` needs: everything that precedes the last base before that time.
-    Nothing is deleted if this base or anything later has a fault.
-    """
-    readable = [span for span in spans if isinstance(span, Span)]
-    candidates = [(span, base) for span in readable for base in span.bases if base.stamp.end <= before]
-    if not candidates:
-        return
-    span, base = candidates[-1]
-    first = (span.number, base.number)
-    # An earlier timeline can have later writes, if its cluster kept running after a take-over.
-    is_needed = any(earlier.number < span.number and earlier.stamp.end > before for earlier in readable)
-    if is_needed or any((fault.timeline, fault.base) >= first for fault in faults):
-        return
-    if first > archive.first_kept():
-        archive.write(expired_name(*first), b"")
-        log.info("deleting everything before base %d of timeline %d", base.number, span.number)
-    list(in_parallel(archive.place.delete, list(_expired_names(archive, span, base)), progress, "deleting"))
-
-
-def _expired_names(archive: Archive, span: Span, base: Base) -> Iterator[str]:
-    """Yield the objects before a base, including those that an interrupted deletion or upload has left."""
-    for number in range(1, span.number):
-        yield from archive.place.names(f"{number:06d}")
-    # The segment before the base stays, because it might be the end of the timeline. The verification expects the
-    # whole log of a timeline that still has its first base.
-    limits = {
-        "timelines": timeline_name(span.number),
-        f"{span.number:06d}/bases": base_name(span.number, base.number),
-        f"{span.number:06d}/parts": f"{span.number:06d}/parts/{base.number:08d}",
-        f"{span.number:06d}/log": segment_name(span.number, base.segment - 1 if base.number > 1 else 1),
-        "expired": expired_name(span.number, base.number),
-    }
-    for folder, limit in limits.items():
-        for name in archive.place.names(folder):
-            if name >= limit:
-                break
-            yield name
-
-
 class Verifier:
     """Verifies the archive at intervals, and then deletes what has expired. It owns `board.verified_at`."""
 
@@ -127,10 +79,10 @@ class Verifier:
         board, options = self._board, self._options
         if (confirmed := board.confirmed()) is None or board.restored is None:
             return
-        span, contact = confirmed
-        if not span.status.problems:  # After a restart, an earlier verification counts only if it has found nothing.
-            board.verified_at = max(board.verified_at, span.status.verified_at)
-        began = time.time()
+        span, began = confirmed[0], time.time()
+        # After a restart, an earlier verification counts only if it has found nothing.
+        if not board.verified_at and not span.status.problems and span.status.verified_at <= began:
+            board.verified_at = span.status.verified_at
         if 0 <= began - board.verified_at < options.verify_every_s or board.restored[0] != span.timeline.id:
             return
         kept = self._archive.first_kept()
@@ -138,18 +90,18 @@ class Verifier:
         faults = verify(self._archive, spans, board.check_running)
         if faults and self._archive.first_kept() != kept:
             return  # Another process has deleted objects meanwhile.
-        board.verified_at = began
         others = f", and {len(faults) - 1} more objects: see raftkv backup verify" if len(faults) > 1 else ""
         board.set_problem("damage", faults[-1].text + others if faults else "")
         if (base := board.base_of(span)) and any(
             (one.timeline, one.base) >= (span.number, base.number) for one in faults
         ):
             board.needs_base = True
-        if options.keep_s and not board.has_mismatch:
-            before = min(began, contact.stamp.begin) - options.keep_s  # One of the two clocks might be wrong.
+        if not board.has_mismatch:
+            damaged = max(((one.timeline, one.base) for one in faults), default=(0, 0))
             try:
-                expire(self._archive, spans, faults, before, board.check_running)
+                retention.expire(self._archive, spans, damaged, options, board.check_running)
             except BackupError as error:  # Do not read the whole archive again before the next interval.
                 board.set_problem("deleting", f"cannot delete old objects: {error}; with --keep 0, none are deleted")
             else:
                 board.set_problem("deleting", "")
+        board.verified_at = began

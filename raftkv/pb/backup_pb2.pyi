@@ -100,7 +100,7 @@ class Segment(_message.Message):
     def __init__(self, timeline_id: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., stamps: _Optional[_Iterable[_Union[Stamp, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Base(_message.Message):
-    __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version", "timeline")
+    __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version", "timeline", "boot", "uptime_s")
     TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
@@ -111,6 +111,8 @@ class Base(_message.Message):
     LOG_BYTES_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
     TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    BOOT_FIELD_NUMBER: _ClassVar[int]
+    UPTIME_S_FIELD_NUMBER: _ClassVar[int]
     timeline_id: int
     number: int
     id: int
@@ -121,7 +123,19 @@ class Base(_message.Message):
     log_bytes: int
     cluster_version: int
     timeline: Timeline
-    def __init__(self, timeline_id: _Optional[int] = ..., number: _Optional[int] = ..., id: _Optional[int] = ..., parts: _Optional[int] = ..., size_bytes: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., segment: _Optional[int] = ..., log_bytes: _Optional[int] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[_Union[Timeline, _Mapping]] = ...) -> None: ...
+    boot: str
+    uptime_s: float
+    def __init__(self, timeline_id: _Optional[int] = ..., number: _Optional[int] = ..., id: _Optional[int] = ..., parts: _Optional[int] = ..., size_bytes: _Optional[int] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., segment: _Optional[int] = ..., log_bytes: _Optional[int] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[_Union[Timeline, _Mapping]] = ..., boot: _Optional[str] = ..., uptime_s: _Optional[float] = ...) -> None: ...
+
+class Retention(_message.Message):
+    __slots__ = ("keep_s", "shorter_s", "proposed_at")
+    KEEP_S_FIELD_NUMBER: _ClassVar[int]
+    SHORTER_S_FIELD_NUMBER: _ClassVar[int]
+    PROPOSED_AT_FIELD_NUMBER: _ClassVar[int]
+    keep_s: float
+    shorter_s: float
+    proposed_at: float
+    def __init__(self, keep_s: _Optional[float] = ..., shorter_s: _Optional[float] = ..., proposed_at: _Optional[float] = ...) -> None: ...
 
 class Status(_message.Message):
     __slots__ = ("archive", "reported_at", "stored_at", "stored_revision", "restored_at", "restored_revision", "verified_at", "problems", "segment", "base")

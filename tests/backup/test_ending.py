@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 
 import pytest
@@ -162,3 +163,14 @@ async def test_a_member_reads_from_the_log_of_its_backup_that_it_works(
     finally:
         backup.cancel()
         await asyncio.wait([backup])
+
+
+@pytest.mark.long
+def test_an_orderly_end_finishes_the_work_that_is_overdue(caller, archive, tmp_path):
+    for _ in range(3):
+        began = time.time()
+        with backing_up(archive, caller.endpoints, tmp_path / "work", base_every_s=0.01, verify_every_s=0.01) as board:
+            board.is_ending = True
+            assert board.stopping.wait(PROGRAM_S)
+
+    assert min(archive.span(1).bases[-1].stamp.end, archive.span(1).status.verified_at) > began - 0.01

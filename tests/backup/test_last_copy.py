@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import math
 from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
 
-from raftkv.backup import bases, source, take_over, verifying
+from raftkv.backup import bases, retention, source, take_over, verifying
 from raftkv.backup.archive import Archive, Span, copy_of, expired_name, no_progress, timeline_name
 from raftkv.backup.board import Board, Contact, Options
 from raftkv.backup.errors import BackupError
@@ -76,8 +75,11 @@ def test_a_late_first_base_that_is_old_causes_no_deletion_that_looks_like_damage
     span = own.span(1)
     late = copy_of(span.bases[0])
     late.segment = span.segment_count + 2
+    late.boot, newer = "host", copy_of(late)
+    newer.boot, newer.uptime_s, newer.stamp.end = "host", 2, late.stamp.end + 2
+    retention.store_first(own, Options(keep_s=1))
 
-    verifying.expire(own, [replace(span, bases=(late,))], [], math.inf, no_progress)
+    retention.expire(own, [replace(span, bases=(late, newer))], (0, 0), Options(), no_progress)
 
     assert verifying.verify(own, own.spans(), no_progress) == []
 

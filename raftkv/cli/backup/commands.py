@@ -32,6 +32,8 @@ IDLE_HINT_S = 3.0
 STALE_S = 180.0
 """`raftkv backup status` fails if the archive is older. An idle cluster writes to it once a minute."""
 
+STORED = "stored"
+
 RUN_EXAMPLES = """
 raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 backup run /mnt/backups/raftkv
 raftkv backup run s3://backups/raftkv --key-file backup.key --keep 30d
@@ -50,11 +52,21 @@ backup = LazyGroup(
 )
 
 
+def _keep_s(context: click.Context, option: click.Parameter, text: str) -> float | None:
+    return None if text == STORED else Duration(zero=True).convert(text, option, context)
+
+
 @backup.subcommand("run", "Back up the cluster continuously.", examples=RUN_EXAMPLES, extra="server")
 @takes("ARCHIVE", "backup run needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
 @work_dir_option
-@click.option("--keep", type=Duration(zero=True), default="7d", help="Time to keep; 0: delete nothing.  [default: 7d]")
+@click.option(
+    "--keep",
+    default=STORED,
+    metavar="DURATION",
+    callback=_keep_s,
+    help="Time to keep, which the archive remembers; 0: delete nothing.  [default: stored; 7d in a new archive]",
+)
 @click.option("--interval", type=Duration(), default="1s", help="Time between two uploads.  [default: 1s]")
 @click.option("--base-every", type=Duration(), default="1d", help="Time between two snapshots.  [default: 1d]")
 @click.option(
@@ -68,7 +80,7 @@ def run(
     arguments: tuple[str, ...],
     key_file: str,
     work_dir: str,
-    keep: float,
+    keep: float | None,
     interval: float,
     base_every: float,
     verify_every: float,
@@ -77,11 +89,16 @@ def run(
     """Copy every committed write to ARCHIVE, which is a directory or s3://BUCKET/NAME, until SIGTERM or Ctrl-C.
 
     The process also restores the archive to a standby database all the time, compares it with the cluster, and deletes
-    what is older than --keep. It continues by itself after a failure of the cluster or of the archive, and reports its
+    what is older than the archive's retention. It continues by itself after a failure of the cluster or of the archive, and reports its
     problems to the members, for `raftkv doctor`. Give it the endpoints of all members.
     """
     if not INTERVAL_MIN_S <= interval <= INTERVAL_MAX_S:
         raise bad_arguments(f"--interval: {interval:g}s; allowed: 50ms to 1h")
+    if keep and keep < base_every:
+        raise bad_arguments(
+            f"--keep is shorter than --base-every ({keep:g}s and {base_every:g}s; m means minutes); allowed: 0, or at "
+            "least --base-every"
+        )
     try:
         buffer_bytes = parse_size(buffer)
     except ValueError:
@@ -124,16 +141,22 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     """Show what would be lost if the cluster were destroyed now, when a restore was last proven, and which times can be
     restored. Only the archive is read. The exit code is 1 if it has a problem, or no write from the last three minutes.
     """
+    from raftkv.backup import retention
     from raftkv.backup.archive import Archive, Span
+    from raftkv.backup.errors import Damage
     from raftkv.backup.restore import described
     from raftkv.backup.times import shown
     from raftkv.diagnosis.doctor.backups import age_in_words
 
     is_json = wants_json(settings)
     with closing(Archive.at(arguments[0], key_file)) as archive:
-        spans = archive.spans()
+        spans, problems = archive.spans(), []
+        try:
+            kept = retention.stored_in(archive)
+        except Damage as error:
+            kept, problems = None, [str(error)]
     readable = [span for span in spans if isinstance(span, Span)]
-    problems = [str(span) for span in spans if not isinstance(span, Span)]
+    problems += [str(span) for span in spans if not isinstance(span, Span)]
     problems += [text for span in readable for text in span.damage]
     restorable = [span for span in readable if span.bases]
     if not restorable:
@@ -145,7 +168,7 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     if now - last.stamp.begin > STALE_S:
         problems.append("the archive is not being written: is raftkv backup run running?")
     if is_json:
-        click.echo(json.dumps(_as_json(restorable, problems)))
+        click.echo(json.dumps(_as_json(restorable, problems) | {"keep_s": kept.keep_s if kept else None}))
     else:
 
         def when(moment: float) -> str:
@@ -156,6 +179,7 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
             click.echo("           while nothing is written, this time advances only once a minute")
         click.echo(f"restored   up to {when(last.status.restored_at)}, revision {last.status.restored_revision}")
         click.echo(f"verified   {when(last.status.verified_at)}")
+        click.echo(f"keeps      {retention.in_words(kept)}")
         for span in restorable:
             click.echo(f"contains   {described(span)}")
         for problem in dict.fromkeys(problems):
