@@ -35,8 +35,8 @@ import raftkv
 from benchmarks.disaster_faults import TIMEOUTS, Killer, Outage, backing_up
 from raftkv.backup.archive import Archive, base_name, no_progress
 from raftkv.backup.board import Options
-from raftkv.backup.replay import LATEST, Target, restored
-from raftkv.backup.restore import span_for
+from raftkv.backup.plan import plan_for
+from raftkv.backup.replay import LATEST, Target
 from raftkv.backup.verifying import verify
 from raftkv.backup.work_directory import NOTE, WorkDirectory
 from raftkv.cli.goformat import quote
@@ -238,8 +238,8 @@ def points(options: argparse.Namespace) -> dict[str, Any]:
         say(f"restoring {len(seen)} revisions and {len(seen)} times")
         with tempfile.TemporaryDirectory() as scratch:
             for revision, moment, state in seen:
-                assert _state_at(archive, spans, Target(revision=revision), Path(scratch, "s"))[1] == state, revision
-                (reached, complete_at), _ = _state_at(archive, spans, Target(time=moment), Path(scratch, "s"))
+                assert _state_at(archive, Target(revision=revision), Path(scratch, "s"))[1] == state, revision
+                (reached, complete_at), _ = _state_at(archive, Target(time=moment), Path(scratch, "s"))
                 assert max((one[0] for one in seen if one[1] < complete_at), default=0) <= reached <= revision, moment
                 behind.append(moment - complete_at)
         assert "comparison" not in (site.directory / "run.log").read_text(), site.log_tail("run")
@@ -273,8 +273,9 @@ def _try_change(caller: Caller, step: int) -> int:
     return int(put.header.revision)
 
 
-def _state_at(archive: Archive, spans: Any, target: Target, state: Path) -> tuple[tuple[int, float], Any]:
-    with restored(archive, span_for(spans, target), target, state, no_progress) as replay:
+def _state_at(archive: Archive, target: Target, state: Path) -> tuple[tuple[int, float], Any]:
+    """A killed backup process can leave a long pause, for which this accepts the state before it."""
+    with plan_for(archive, target, no_progress, accepts_earlier=True).restored(state, no_progress) as replay:
         machine = replay.machine
         leases = sorted(lease.ID for lease in machine.leases.list().leases)
         found = (list(machine.range(EVERYTHING).kvs), leases, sorted(machine.records.users.users))
@@ -361,7 +362,7 @@ def _check_continued(caller: Caller, directory: Path) -> None:
     with backing_up(archive, work.path, caller.endpoints, Options(interval_s=0.05, keep_s=0)):
         wait(lambda: (note := work.note()) is not None and note.stamp.revision == revision, "the standby")
     intact = _verified(archive)
-    keys, _, _ = _state_at(intact, intact.spans(), LATEST, directory / "state")[1]
+    keys, _, _ = _state_at(intact, LATEST, directory / "state")[1]
     assert keys == list(caller.call(paths.RANGE, EVERYTHING).kvs), "the archive differs from the cluster"
 
 

@@ -20,6 +20,8 @@ _NS_BY_UNIT = {
     "m": 60 * _NS_PER_S,
     "h": 3600 * _NS_PER_S,
 }
+_DAYS = {"d": 1, "w": 7}
+_LONG_TIME = re.compile(r"(\d+(?:\.\d+)?)([dw])")
 _DURATION_PART = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)")
 
 
@@ -37,6 +39,15 @@ def parse_duration(text: str) -> float:
         raise ValueError("not a duration")
     seconds = sum(float(number) * _NS_BY_UNIT[unit] for number, unit in parts) / _NS_PER_S
     return -seconds if text.startswith("-") else seconds
+
+
+def parse_time(text: str) -> float:
+    """Parse a time in the format of Go's durations, extended by `d` for days and `w` for weeks. Returns seconds.
+
+    Raises:
+        ValueError: invalid.
+    """
+    return parse_duration(_LONG_TIME.sub(lambda found: f"{float(found[1]) * _DAYS[found[2]] * 24:f}h", text))
 
 
 class Durations:

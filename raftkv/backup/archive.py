@@ -82,7 +82,7 @@ class Span:
     Attributes:
         bases: the readable bases that have not expired, oldest first.
         base_count, segment_count: the highest numbers that were used.
-        end, stamp, log_bytes: of the last readable segment.
+        end, stamp, log_bytes, set_back_in: of the last readable segment.
         status: the last report of a backup process.
         damage: describes the objects that should have been read for this span, but are missing or damaged.
     """
@@ -94,6 +94,7 @@ class Span:
     end: Position
     stamp: Stamp
     log_bytes: int = 0
+    set_back_in: int = 0
     status: Status
     damage: tuple[str, ...] = ()
 
@@ -110,7 +111,14 @@ class Span:
         """Return the span that ends with this segment."""
         # Copy the fields, because a part of a message keeps the whole message in memory.
         end, stamp = copy_of(segment.end), copy_of(segment.stamps[-1])
-        return replace(self, segment_count=number, end=end, stamp=stamp, log_bytes=segment.log_bytes)
+        return replace(
+            self,
+            segment_count=number,
+            end=end,
+            stamp=stamp,
+            log_bytes=segment.log_bytes,
+            set_back_in=segment.set_back_in,
+        )
 
 
 class Archive:
@@ -204,6 +212,10 @@ class Archive:
     def segment(self, timeline: Timeline, number: int) -> Segment:
         return self.read(segment_name(timeline.number, number), Segment, timeline)
 
+    def segments(self, timeline: Timeline, numbers: range, progress: Progress, what: str) -> Iterator[Segment | Damage]:
+        """Yield each of these segments, or why it cannot be read."""
+        return in_parallel(partial(self.segment, timeline), numbers, progress, what)
+
     def base(self, timeline: Timeline, number: int) -> Base:
         return self.read(base_name(timeline.number, number), Base, timeline)
 
@@ -257,7 +269,8 @@ class Archive:
                 raise  # A process without the current key must not continue the timeline.
             except Damage as error:
                 damage.append(str(error))
-        if bases and bases[-1].stamp.index >= span.stamp.index and bases[-1].stamp.end > span.stamp.end:
+        # The order of the log decides, not the time, because a clock might have been set back.
+        if bases and (bases[-1].stamp.index > span.stamp.index or (bases[-1].segment > count and not damage)):
             span = replace(span, stamp=bases[-1].stamp)
         return replace(span, bases=bases, base_count=base_count, segment_count=count, damage=tuple(damage))
 

@@ -6,13 +6,12 @@ import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
-from raftkv.backup.archive import Archive, Progress, Span, in_parallel, segment_name
+from raftkv.backup.archive import Archive, Progress, Span, segment_name
 from raftkv.backup.bases import empty_directory, open_base
 from raftkv.backup.errors import BackupError, Damage, Mismatch
-from raftkv.backup.times import shown
+from raftkv.backup.times import is_future, shown
 from raftkv.pb.backup_pb2 import Segment, Stamp, Timeline
 from raftkv.raft.types import Entry
 from raftkv.state.machine import StateMachine
@@ -22,7 +21,7 @@ from raftkv.wire import decode_entry
 
 @dataclass(frozen=True, kw_only=True)
 class Target:
-    """Where a replay ends: at a revision, at a log index, or before a time. Without any of them, it does not end."""
+    """Where a replay ends: at a revision or a log index, or never. `plan.py` turns a time into an index."""
 
     revision: int = 0
     index: int = 0
@@ -49,9 +48,9 @@ class Replay:
         self.machine = machine
         self.timeline = timeline
         self.segment = segment
-        self.complete_at = complete_at
+        self.complete_at = 0.0 if is_future(complete_at) else complete_at
         self._held: list[Entry] = []
-        """Entries after the last stamp. Only the next stamp shows whether they precede the time of the target."""
+        """The entries of the current segment that are not applied yet."""
 
     @property
     def reached(self) -> Stamp:
@@ -69,7 +68,7 @@ class Replay:
         if self._is_at(target):
             return
         numbers = range(self.segment, last_segment + 1)
-        found = in_parallel(partial(archive.segment, self.timeline), numbers, progress, "replaying the log")
+        found = archive.segments(self.timeline, numbers, progress, "replaying the log")
         damage: Damage | None = None
         for number, segment in zip(numbers, found, strict=True):
             name = segment_name(self.timeline.number, number)
@@ -100,8 +99,6 @@ class Replay:
             raise BackupError(f"the object {name} needs a newer raftkv: {error}") from None
         machine = self.machine
         for stamp in segment.stamps:
-            if stamp.end > target.time:
-                return True
             if self._apply_to(stamp.index, target):
                 return True
             if machine.applied_index == stamp.index and machine.revision != stamp.revision:
@@ -109,9 +106,9 @@ class Replay:
                     f"the replay of {name} has revision {machine.revision} at entry {stamp.index}, but the cluster had "
                     f"{stamp.revision}; the last match was at {shown(self.complete_at)}"
                 )
-            if machine.applied_index >= stamp.index:
-                self.complete_at = max(self.complete_at, stamp.begin)
-        return target.time == math.inf and self._apply_to(self._last_index, target)
+            if machine.applied_index == stamp.index and not is_future(stamp.begin):
+                self.complete_at = stamp.begin  # Also if it is earlier: the clock was wrong before, or is wrong now.
+        return self._apply_to(self._last_index, target)
 
     @property
     def _last_index(self) -> int:
@@ -139,6 +136,7 @@ def restored(archive: Archive, span: Span, target: Target, state: Path, progress
         BackupError: the timeline does not contain the target, or is damaged.
         StorageError: the local disk failed.
     """
+    assert target.time == math.inf or not span.bases, f"{target} was not planned"
     bases = [base for base in reversed(span.bases) if target.allows(base.stamp)]
     # A base with exactly the target's revision might have later changes of leases and users.
     bases.sort(key=lambda base: base.stamp.revision == target.revision)

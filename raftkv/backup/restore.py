@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
 from raftkv.backup.archive import Archive, Progress, Span
 from raftkv.backup.errors import BackupError, Damage
-from raftkv.backup.replay import Target, restored
-from raftkv.backup.times import shown
+from raftkv.backup.plan import plan_for
+from raftkv.backup.replay import Target
 from raftkv.config import ServerConfig
+from raftkv.errors import RaftkvError
 from raftkv.pb.backup_pb2 import Stamp, Timeline
 from raftkv.server.startup.restoring import NewDataDir, new_data_dir
 from raftkv.state.machine import StateMachine
@@ -82,10 +84,10 @@ def restore(
         BackupError: the archive does not contain the target, or cannot be read.
         StorageError: the data directory is not empty, or the local disk failed.
     """
-    spans = archive.spans()
-    span = span_for(spans, target, timeline)
-    with new_data_dir(config, refusals=(BackupError,)) as new:
-        with restored(archive, span, target, new.state_path, progress) as replay:
+    with new_data_dir(config) as new:
+        plan = plan_for(archive, target, progress, timeline=timeline)
+        spans, span = plan.spans, plan.span
+        with plan.restored(new.state_path, progress) as replay:
             reached, notes = replay.reached, notes_on(replay.machine)
         bump = fencing.bump(reached.revision, span.timeline, spans, time.time())
         cluster_id = fencing.make_cluster(new, bump)
@@ -97,44 +99,18 @@ def restore(
     )
 
 
-def span_for(spans: Sequence[Span | Damage], target: Target, timeline: int = 0) -> Span:
-    """Return the timeline with the given number, or else the one that contains the target.
-
-    Raises:
-        BackupError: no timeline contains the target, several do, or one that might contain it is damaged.
-    """
-    readable = [span for span in spans if isinstance(span, Span)]
-    allowed = "; ".join(described(span) for span in readable if span.bases) or "none, because there is no base yet"
-    if timeline:
-        if span := next((span for span in readable if span.number == timeline), None):
-            return span
-        raise BackupError(f"there is no readable timeline {timeline}; allowed: {allowed}")
-    found = [span for span in readable if span.bases and target.allows(span.bases[0].stamp)]
-    if target.revision:  # The end of a damaged timeline is unknown.
-        found = [span for span in found if span.last_revision >= target.revision] or [
-            span for span in found if span.damage
-        ]
-    for later in spans[spans.index(found[-1]) + 1 :] if found else spans:
-        # An older state must not be restored silently in place of a damaged one.
-        if isinstance(later, Damage) or (later.damage and (not found or target.allows(later.timeline.stamp))):
-            why = later if isinstance(later, Damage) else later.damage[0]
-            raise BackupError(f"{why}; allowed with --timeline: {allowed}")
-    if not found:
-        raise BackupError(f"the archive does not contain this state; allowed: {allowed}")
-    rivals = [span for span in found[:-1] if target.revision or target.time <= span.stamp.begin]
-    if rivals:
-        choices = "; ".join(map(described, (*rivals, found[-1])))
-        raise BackupError(f"several timelines contain this state; choose one with --timeline: {choices}")
-    return found[-1]
-
-
-def described(span: Span) -> str:
-    """Describe what can be restored from a timeline that has a base."""
-    first, last = span.bases[0].stamp, span.stamp
-    return (
-        f"timeline {span.number}, revisions {first.revision} to {span.last_revision}, "
-        f"from {shown(first.end + 0.001)} to {shown(max(first.end + 0.001, last.begin))}"
-    )
+@contextmanager
+def marking_failure(config: ServerConfig) -> Iterator[None]:
+    """After any failure in this context, leave the mark of an unfinished restore, so that no empty member starts."""
+    try:
+        yield
+    except (RaftkvError, OSError) as error:
+        with (
+            suppress(RaftkvError),
+            new_data_dir(config),
+        ):  # If this fails, the directory has data, or cannot be created.
+            raise BackupError(str(error)) from None
+        raise
 
 
 def notes_on(machine: StateMachine) -> list[str]:

@@ -16,8 +16,9 @@ from raftkv.backup import retention
 from raftkv.backup.archive import Archive, Span, copy_of, segment_name, timeline_name
 from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage, Unreadable
+from raftkv.backup.moments import IDLE_S, has_set_back
 from raftkv.backup.source import Gap, OtherHistory, Source, differ
-from raftkv.backup.times import shown
+from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future, shown
 from raftkv.backup.work_directory import Spool, WorkDirectory
 from raftkv.pb import peer_pb2
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Timeline
@@ -26,8 +27,6 @@ from raftkv.server.services.backup import entry_checksum
 TASK: Final = "shipping"
 READS_PER_INTERVAL: Final = 5
 READ_PAUSE_MAX_S: Final = 0.2
-IDLE_S: Final = 60.0
-"""Interval between the segments of an idle cluster, which contain only stamps."""
 SEGMENT_BYTES: Final = 8 << 20
 """A segment of this size is shipped before its interval has ended."""
 BUSY_BYTES: Final = 512 << 10
@@ -35,7 +34,6 @@ BUSY_BYTES: Final = 512 << 10
 LOOK_S: Final = 10.0
 """Interval between checks that the timeline is still the latest one of the archive."""
 RETRY_S: Final = 1.0
-CLOCK_ERROR_MAX_S: Final = 5.0
 
 
 class Shipper:
@@ -71,7 +69,7 @@ class Shipper:
                             receiver.is_wanted = False  # The spool is still shipped, because it might fill a gap.
                         looked_at = time.monotonic()
                     if (segment := self._spool.first(0 if is_last else READ_PAUSE_MAX_S)) is not None:
-                        span = self._board.span = self._ship(span, segment)
+                        span = self._board.span = self.ship(span, segment)
                         self._spool.mark_shipped()
                     elif is_last:
                         return
@@ -102,7 +100,7 @@ class Shipper:
         for segment in self._work.spooled():
             if segment.timeline_id == span.timeline.id and segment.start.index <= span.end.index:
                 try:
-                    span = self._ship(span, segment)
+                    span = self.ship(span, segment)
                 except OtherHistory:
                     break  # The cluster's response gives the better explanation.
         self._board.span = span  # The standby also follows an archive whose cluster is gone.
@@ -130,7 +128,7 @@ class Shipper:
         if all(self._archive.write(timeline_name(timeline.number), timeline) for _ in range(2)):
             raise BackupError(f"{self._archive} overwrites objects; allowed: a server that supports If-None-Match")
 
-    def _ship(self, span: Span, received: Segment) -> Span:
+    def ship(self, span: Span, received: Segment) -> Span:
         """Store what the archive lacks of a segment, and return the span after it."""
         while (segment := _rest_of(received, span)) is not None:
             number = span.segment_count + 1
@@ -163,8 +161,9 @@ def _rest_of(received: Segment, span: Span) -> Segment | None:
         return None
     if known < 0 or differ(_position_in(received, known), span.end):
         raise OtherHistory(f"the archive has another entry {span.end.index}: a second cluster writes to it")
-    entries = received.entries[known:]
-    if not entries and received.stamps[-1].begin <= span.stamp.begin:
+    entries, last = received.entries[known:], received.stamps[-1]
+    is_corrected = is_future(span.stamp.begin) and not is_future(last.begin)
+    if not entries and last.begin <= span.stamp.begin and not is_corrected:
         return None
     return Segment(
         timeline_id=received.timeline_id,
@@ -172,6 +171,7 @@ def _rest_of(received: Segment, span: Span) -> Segment | None:
         end=received.end,
         stamps=received.stamps,
         log_bytes=span.log_bytes + sum(map(len, entries)),
+        set_back_in=span.segment_count + 1 if has_set_back(span.stamp, received) else span.set_back_in,
         entries=entries,
     )
 
@@ -195,6 +195,7 @@ class Receiver:
         self._timeline = span.timeline
         self._interval_s = interval_s
         self._cut_at = -math.inf
+        self._was_steady = True
         self._begin_segment(span.end, span.stamp)
 
     def run(self) -> None:
@@ -249,9 +250,13 @@ class Receiver:
             segment.end.CopyFrom(found.end)
             self._bytes += sum(map(len, found.entries))
         if found.stamp.index == segment.end.index:
-            if len(stamps) > 1 and stamps[-2].index == found.stamp.index:
-                del stamps[-1]  # Of the stamps at one index, only the first and the last are useful.
+            is_steady = abs(found.stamp.begin - stamps[-1].end) <= CLOCK_ERROR_MAX_S
+            if len(stamps) > 1 and stamps[-2].index == found.stamp.index and is_steady and self._was_steady:
+                del stamps[
+                    -1
+                ]  # Of the stamps at one index, only the first, the last and those around a jump are useful.
             stamps.append(found.stamp)
+            self._was_steady = is_steady
         stamp = copy_of(found.stamp)
         self._board.contact = Contact(self._timeline.id, self._source.endpoint, stamp, found.cluster_version)
 

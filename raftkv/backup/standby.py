@@ -220,7 +220,7 @@ class StandbyKeeper:
 
     def _compare(self, old: Replay, new: Replay, span: Span, base: Base) -> None:
         new.follow(self._archive, span.segment_count, Target(index=old.machine.applied_index), self._check_wanted)
-        new.complete_at = max(new.complete_at, old.complete_at)
+        new.complete_at = old.complete_at
         ours, theirs = _contents(old.machine), _contents(new.machine)
         if different := [name for name in ours if ours[name] != theirs[name]]:
             last = segment_name(span.number, span.segment_count)

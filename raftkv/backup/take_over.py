@@ -15,8 +15,9 @@ from typing import Final
 
 from raftkv.backup.archive import Archive, Progress, Span
 from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.plan import span_for
 from raftkv.backup.replay import LATEST, restored
-from raftkv.backup.restore import Fencing, Restored, span_for
+from raftkv.backup.restore import Fencing, Restored
 from raftkv.backup.standby import Standby, note_on
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.config import ServerConfig

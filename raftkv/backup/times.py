@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import re
+import time
 from datetime import UTC, datetime, tzinfo
+from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from raftkv.durations import parse_duration
+from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 
+CLOCK_ERROR_MAX_S: Final = 5.0
+"""Clocks that are both right can differ by this much."""
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[ T](\d\d?:\d\d(?::\d\d(?:\.\d+)?)?) ?(\S*)")
 _ZONES = "UTC, an offset such as +02:00, a name such as Europe/Berlin, or local"
 
@@ -22,7 +26,7 @@ def parse_moment(text: str, now: float) -> float:
     words = " ".join(text.split())
     try:
         if words.endswith(" ago"):
-            moment = now - parse_duration(words.removesuffix(" ago").replace(" ", ""))
+            moment = now - parse_time(words.removesuffix(" ago").replace(" ", ""))
         elif found := _TIME.fullmatch(words):
             clock = found[2] if found[2][2] == ":" else f"0{found[2]}"
             moment = _in_zone(datetime.fromisoformat(f"{found[1]}T{clock}"), found[3], text)
@@ -65,6 +69,13 @@ def _zone(name: str, text: str) -> tzinfo | None:
         raise ConfigError(f"this host knows no time zone {name}; allowed: {_ZONES}") from None
 
 
+def is_future(moment: float) -> bool:
+    """Return whether a stored time is later than this host's clock allows. Such a time counts for nothing."""
+    return moment > time.time() + CLOCK_ERROR_MAX_S
+
+
 def shown(moment: float) -> str:
     """Return a time in UTC, rounded down to milliseconds, in a form that `parse_moment` accepts."""
+    if not moment:
+        return "an unknown time"
     return f"{datetime.fromtimestamp(moment, UTC):%Y-%m-%d %H:%M:%S.%f}"[:-3] + " UTC"

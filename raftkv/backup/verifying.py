@@ -6,7 +6,6 @@ import re
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
 
 from raftkv.backup import retention
 from raftkv.backup.archive import Archive, Progress, Span, in_parallel, part_name, segment_name
@@ -50,7 +49,7 @@ def _faults_of(archive: Archive, span: Span, progress: Progress) -> Iterator[tup
     end = None
     for number, segment in zip(
         numbers,
-        in_parallel(partial(archive.segment, span.timeline), numbers, progress, "checking the log"),
+        archive.segments(span.timeline, numbers, progress, "checking the log"),
         strict=True,
     ):
         if isinstance(segment, Damage):

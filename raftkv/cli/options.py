@@ -17,7 +17,7 @@ import click
 
 from raftkv.cli import goformat
 from raftkv.cli.exits import unsupported_format
-from raftkv.cli.units import parse_time
+from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import LOGIN_IGNORED, parse_endpoints, without_login
 

@@ -84,20 +84,22 @@ class Timeline(_message.Message):
     def __init__(self, number: _Optional[int] = ..., id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., founder: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., reason: _Optional[str] = ..., parent: _Optional[int] = ..., parent_revision: _Optional[int] = ...) -> None: ...
 
 class Segment(_message.Message):
-    __slots__ = ("timeline_id", "start", "end", "stamps", "log_bytes", "entries")
+    __slots__ = ("timeline_id", "start", "end", "stamps", "log_bytes", "set_back_in", "entries")
     TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     STAMPS_FIELD_NUMBER: _ClassVar[int]
     LOG_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SET_BACK_IN_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     timeline_id: int
     start: Position
     end: Position
     stamps: _containers.RepeatedCompositeFieldContainer[Stamp]
     log_bytes: int
+    set_back_in: int
     entries: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, timeline_id: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., stamps: _Optional[_Iterable[_Union[Stamp, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    def __init__(self, timeline_id: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., stamps: _Optional[_Iterable[_Union[Stamp, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., set_back_in: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Base(_message.Message):
     __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version", "timeline", "boot", "uptime_s")

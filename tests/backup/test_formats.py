@@ -75,7 +75,9 @@ def test_verify_finds_every_object_and_a_restore_is_whole_or_names_it(
     assert name in verified.out or (is_missing and name.endswith("/status"))  # A new timeline has no status either.
     assert "restored revision 25 " in result.out or name in result.err
     assert result.code == 0 or "/log/" not in name or "the last revision that can be reached is" in result.err
-    assert result.code == 0 or sorted(path.name for path in tmp_path.iterdir()) == ["archive", "key"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == (
+        [".new.restoring", "archive", "key"] if result.code else ["archive", "key", "new"]
+    )
 
 
 def test_a_replay_that_differs_from_the_clusters_stamp_is_refused(copy: Path, tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ NOW = MOMENT + 5400
         "2026-05-22 11:03 +02:00",
         "2026-05-22 11:03 Europe/Berlin",
         "1h30m ago",
+        "0.0625d ago",
         shown(MOMENT),
     ],
 )

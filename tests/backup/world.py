@@ -14,8 +14,8 @@ from typing import NamedTuple
 from raftkv.backup import process
 from raftkv.backup.archive import Archive, no_progress
 from raftkv.backup.board import Board, Options
-from raftkv.backup.replay import LATEST, Target, restored
-from raftkv.backup.restore import span_for
+from raftkv.backup.plan import plan_for
+from raftkv.backup.replay import LATEST, Target
 from raftkv.cli.main import run
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths, rpc_pb2
@@ -25,6 +25,43 @@ from tests.support import WAIT_S, wait_for
 FORMAT_1 = Path(__file__).with_name("format-1")
 FAST = Options(interval_s=0.05)
 EVERYTHING = rpc_pb2.RangeRequest(key=b"\0", range_end=b"\0")
+
+
+class Memory:
+    """Implements `Place`, and counts the requests that S3 would get."""
+
+    def __init__(self):
+        self.objects = {}
+        self.requests = 0
+
+    def __str__(self):
+        return "memory"
+
+    def prepare(self):
+        pass
+
+    def get(self, name):
+        self.requests += 1
+        return self.objects.get(name)
+
+    def put(self, name, data, *, replaces=False):
+        self.requests += 1
+        is_stored = replaces or name not in self.objects
+        if is_stored:
+            self.objects[name] = data
+        return is_stored
+
+    def delete(self, name):
+        self.requests += 1
+        self.objects.pop(name, None)
+
+    def names(self, folder, *, after=""):
+        found = sorted(name for name in self.objects.copy() if name.startswith(f"{folder}/") and name > after)
+        self.requests += 1 + len(found) // 1000
+        return iter(found)
+
+    def close(self):
+        pass
 
 
 class Result(NamedTuple):
@@ -81,5 +118,5 @@ def wait_problem(board: Board, text: str) -> None:
 
 
 def keys_at(archive: Archive, state: Path, target: Target = LATEST, timeline: int = 0) -> rpc_pb2.RangeResponse:
-    with restored(archive, span_for(archive.spans(), target, timeline), target, state, no_progress) as replay:
+    with plan_for(archive, target, no_progress, timeline=timeline).restored(state, no_progress) as replay:
         return replay.machine.range(EVERYTHING, THE_NODE)

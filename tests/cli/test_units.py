@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.cli.units import parse_size, parse_time
+from raftkv.cli.units import parse_size
+from raftkv.durations import parse_time
 
 
 @pytest.mark.parametrize(

@@ -144,7 +144,7 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     from raftkv.backup import retention
     from raftkv.backup.archive import Archive, Span
     from raftkv.backup.errors import Damage
-    from raftkv.backup.restore import described
+    from raftkv.backup.plan import described
     from raftkv.backup.times import shown
     from raftkv.diagnosis.doctor.backups import age_in_words
 

@@ -128,11 +128,11 @@ def restore(
     from raftkv.backup.replay import Target
     from raftkv.backup.times import parse_moment
 
-    target = Target(revision=revision or 0, time=math.inf if moment is None else parse_moment(moment, time.time()))
-    config = member.config()
-    fencing = member.fencing()
-    with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
-        result = restoring.restore(archive, config, target, fencing, timeline=timeline or 0, progress=progress)
+    config, fencing = member.config(), member.fencing()
+    with restoring.marking_failure(config), steps_shown() as progress:
+        target = Target(revision=revision or 0, time=math.inf if moment is None else parse_moment(moment, time.time()))
+        with closing(Archive.at(arguments[0], key_file)) as archive:
+            result = restoring.restore(archive, config, target, fencing, timeline=timeline or 0, progress=progress)
     _show(result, config, is_json)
 
 
@@ -173,6 +173,7 @@ def take_over(
 
     from raftkv.backup import take_over as taking
     from raftkv.backup.archive import Archive
+    from raftkv.backup.restore import marking_failure
     from raftkv.backup.times import shown
     from raftkv.backup.work_directory import WorkDirectory
 
@@ -181,7 +182,7 @@ def take_over(
         raise Failure(f"there is no directory {work_dir}; allowed: the --work-dir of raftkv backup run")
     if not force:
         _check_gone(settings)
-    with closing(Archive.at(address, key_file)) as archive, steps_shown() as progress:
+    with marking_failure(config), closing(Archive.at(address, key_file)) as archive, steps_shown() as progress:
 
         def ask(reached: Stamp) -> None:
             progress("", 0, 0)
@@ -248,6 +249,9 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
         click.echo(f"to run it: raftkv.member({str(home)!r}), whose endpoint is unix://{home / 'kv.sock'}")
     else:
         click.echo(f"to run it: raftkv {shlex.join([*_serve(config), *serve_flags])}")
+        click.echo(
+            "restore on one host only: the other members need empty data directories and --join, in place of --initial-cluster"
+        )
     for note in result.notes:
         click.echo(note)
 

@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
 SHOWN_MAX = 20
 """Number of keys that are shown before the confirmation. --dry-run shows all."""
-EARLIER_MAX_S = 180.0
-"""A state from the archive may be this much older than the time that was asked for. An idle cluster needs a minute."""
 
 Planner = Callable[[Iterable[KeyValue]], Plan]
 
@@ -110,8 +108,8 @@ def _plan_from_archive(
     force: bool,
 ) -> tuple[int, Plan]:
     from raftkv.backup.archive import Archive, Span
-    from raftkv.backup.replay import Target, restored
-    from raftkv.backup.restore import span_for
+    from raftkv.backup.plan import UnknownState, plan_for
+    from raftkv.backup.replay import Target
     from raftkv.backup.times import parse_moment, shown
     from raftkv.state.auth import THE_NODE
 
@@ -121,14 +119,14 @@ def _plan_from_archive(
         steps_shown() as progress,
         tempfile.TemporaryDirectory(prefix="raftkv-revert-") as scratch,
     ):
-        spans = archive.spans()
-        span = span_for(spans, target, timeline)
-        if not force and all(one.timeline.cluster_id != cluster_id for one in spans if isinstance(one, Span)):
+        try:
+            plan = plan_for(archive, target, progress, timeline=timeline, accepts_earlier=force)
+        except UnknownState as error:
+            raise Failure(f"{error}, or pass --force for the first one") from None
+        if not force and all(one.timeline.cluster_id != cluster_id for one in plan.spans if isinstance(one, Span)):
             raise Failure(f"{archive} has no backup of the cluster {cluster_id:x}; use its archive, or --force")
-        with restored(archive, span, target, Path(scratch, "state"), progress) as replay:
+        with plan.restored(Path(scratch, "state"), progress) as replay:
             reached = f"revision {replay.machine.revision}, with every write from before {shown(replay.complete_at)}"
-            if not force and not target.revision and target.time - replay.complete_at > EARLIER_MAX_S:
-                raise Failure(f"for this time, the archive has only {reached}; pass that revision, or --force")
             progress("", 0, 0)
             click.echo(f"read from the archive: {reached}", err=True)
             earlier = keys_in(lambda request: replay.machine.range(request, THE_NODE), prefix, 0)

@@ -20,8 +20,8 @@ from raftkv.cli.diagnosis.reports import Reports, Survey, listed, text_of, urls_
 from raftkv.cli.exits import Failure
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given
-from raftkv.cli.units import parse_time
 from raftkv.diagnosis.why.timeline import Record, merge, parse_record
+from raftkv.durations import parse_time
 from raftkv.errors import RequestError, Unimplemented
 from raftkv.pb import rpc_pb2
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from raftkv.cli.exits import Exit
-from raftkv.cli.units import parse_time
 from raftkv.diagnosis.drill_result import KEY, parse_result
+from raftkv.durations import parse_time
 from raftkv.errors import RaftkvError, RequestError
 from raftkv.lab.drill.schedule import EXPECTED, Window, due_at, parse_window
 

@@ -23,9 +23,10 @@ from raftkv.cli.serve.flag_sources import gather, words_for
 from raftkv.cli.serve.log_format import set_up_logging
 from raftkv.cli.serve.node_config import config_from, with_reachable_host
 from raftkv.cli.serve.node_process import run, run_loop
-from raftkv.cli.units import parse_size, parse_time
+from raftkv.cli.units import parse_size
 from raftkv.cli.version import show_version
 from raftkv.config import ServerConfig
+from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
 from raftkv.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag

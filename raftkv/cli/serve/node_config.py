@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.cli.serve import join as joining
-from raftkv.cli.units import parse_time
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
+from raftkv.durations import parse_time
 from raftkv.errors import ConfigError, DataLostError
 from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
 from raftkv.net.tls_config import TlsConfig

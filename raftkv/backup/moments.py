@@ -1,0 +1,107 @@
+"""Finds the places in a timeline at which the stamps pass a time of day.
+
+There is usually one such *crossing*. A clock that jumps ahead and back, or back and ahead, passes the time twice: once by
+the jump, and once while it runs. The stamps on both sides are close together only in the second case, so that crossing is
+the real one, whichever of the two clocks was wrong.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.backup.archive import Archive, Progress, Span, copy_of
+from raftkv.backup.errors import Damage
+from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future
+from raftkv.pb.backup_pb2 import Segment, Stamp
+
+IDLE_S: Final = 60.0
+"""Interval between the segments of an idle cluster, which contain only stamps."""
+NARROW_S: Final = 2 * IDLE_S
+"""Neighbouring stamps that are further apart show a pause of the backup, or a jump of the clock."""
+LACK_MAX_S: Final = 5.0
+"""The state for a time may lack the writes of this many seconds before it, which allows for an election."""
+AROUND: Final = 64
+"""Number of segments that are read on each side of a crossing. The first release has not noted jumps of the clock."""
+
+
+@dataclass(frozen=True)
+class Crossing:
+    """The last stamp before a time, and the next one, which is None at the end of the timeline.
+
+    Attributes:
+        damage: names an object that is missing between them.
+    """
+
+    before: Stamp
+    after: Stamp | None
+    damage: str = ""
+
+    @property
+    def is_narrow(self) -> bool:
+        return self.after is not None and self.after.end - self.before.begin <= NARROW_S
+
+    def answers(self, moment: float) -> bool:
+        """Whether the state at `before` is the state at this time."""
+        if self.after is not None and self.after.revision == self.before.revision and not is_future(self.after.begin):
+            return True
+        return not self.damage and moment - self.before.begin <= LACK_MAX_S
+
+
+def is_set_back(previous: Stamp, stamp: Stamp, *, is_first: bool) -> bool:
+    """Return whether a clock has gone back between two stamps. The first stamp of a segment can be from another process,
+    whose segment overlaps the previous one.
+    """
+    return previous.begin - stamp.end > (NARROW_S if is_first else CLOCK_ERROR_MAX_S)
+
+
+def has_set_back(previous: Stamp, segment: Segment) -> bool:
+    pairs = enumerate(zip((previous, *segment.stamps), segment.stamps, strict=False))
+    return any(is_set_back(one, later, is_first=not at) for at, (one, later) in pairs)
+
+
+def crossings(archive: Archive, span: Span, moment: float, progress: Progress) -> list[Crossing]:
+    """Return the crossings of a timeline that has a base: the narrow ones, or all if there is no narrow one."""
+    first, last = span.bases[0].segment, span.segment_count
+    steady = range(max(first, span.set_back_in + 1), last + 1)
+    at = steady.start + bisect_left(steady, True, key=lambda number: _ends_after(archive, span, number, moment))
+    near = range(max(steady.start, at - AROUND), min(last, at + AROUND) + 1)
+    # Each segment repeats the last stamp of the one before it, so a range of segments can be read on its own.
+    ranges = [range(first, near.stop)] if near.start == steady.start else [range(first, steady.start), near]
+    found = [one for numbers in ranges for one in _crossings_in(archive, span, numbers, moment, progress)]
+    return [one for one in found if one.is_narrow] or found
+
+
+def _ends_after(archive: Archive, span: Span, number: int, moment: float) -> bool:
+    for later in range(number, min(span.segment_count, number + AROUND) + 1):
+        try:
+            return archive.segment(span.timeline, later).stamps[-1].end > moment
+        except Damage:
+            continue  # The next segment decides. The search reports the damage if it is near the time.
+    return True
+
+
+def _crossings_in(
+    archive: Archive, span: Span, numbers: range, moment: float, progress: Progress
+) -> Iterator[Crossing]:
+    base = span.bases[0]
+    previous = base.stamp if numbers.start == base.segment else None
+    damage, has_crossed = "", False
+    for segment in archive.segments(span.timeline, numbers, progress, "looking for the time"):
+        if isinstance(segment, Damage):
+            damage = damage or str(segment)
+            continue
+        for at, stamp in enumerate(segment.stamps):
+            if stamp.index < (previous or base.stamp).index:
+                continue
+            if previous is not None and is_set_back(previous, stamp, is_first=not at):
+                has_crossed = False
+            elif previous is not None and previous.end <= moment < stamp.end and not has_crossed:
+                has_crossed = True  # The clocks of two members differ a little, which must not count as a second one.
+                yield Crossing(copy_of(previous), copy_of(stamp), damage)
+            previous, damage = stamp, ""
+    is_end = numbers.stop > span.segment_count
+    if previous is not None and previous.end <= moment and not has_crossed and (is_end or damage):
+        yield Crossing(copy_of(previous), None, damage)
