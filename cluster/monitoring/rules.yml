@@ -160,7 +160,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "the continuous backup is behind: recent writes would be lost with this site"
+          summary: "the continuous backup in {{ $labels.archive }} is behind: recent writes would be lost with this site"
           mend: "raftkv doctor"
       - alert: raftkvBackupUnproven
         expr: >-
@@ -170,7 +170,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "the continuous backup has a problem, or no restore of it was proven for an hour"
+          summary: "the continuous backup in {{ $labels.archive }} has a problem, or no restore of it was proven for an hour"
           mend: "raftkv doctor"
       - alert: raftkvLastBackupTooOld
         expr: >-

@@ -13,7 +13,8 @@ Objects are created only if their name is free, and never changed. Several proce
 without an election: the loser of a name reads that object, and continues after it.
 
 `process.py` runs the parts on threads, so that shipping never waits for the replay. `archive.py` names and reads the
-objects, `envelope.py` compresses and encrypts them, and `places.py` stores them. `verifying.py` checks old objects, and
+objects, `envelope.py` compresses and encrypts them, and `places.py` stores them. `health.py` judges what can be restored,
+`verifying.py` checks old objects, and
 `retention.py` deletes expired ones. `plan.py` decides what a restore replays, with
 `moments.py` for a time of day. `replay.py` is the only code that applies segments.
 

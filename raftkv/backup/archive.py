@@ -82,7 +82,8 @@ class Span:
     Attributes:
         bases: the readable bases that have not expired, oldest first.
         base_count, segment_count: the highest numbers that were used.
-        end, stamp, log_bytes, set_back_in: of the last readable segment.
+        end, stamp, log_bytes, set_back_in: of the last readable segment. After a gap, a base can be beyond the
+            log, and `stamp` is then that of the base.
         status: the last report of a backup process.
         damage: describes the objects that should have been read for this span, but are missing or damaged.
     """
@@ -104,8 +105,8 @@ class Span:
 
     @property
     def last_revision(self) -> int:
-        """The highest revision that can be restored. After a gap, a base can be beyond the log."""
-        return max([self.stamp.revision, *(base.stamp.revision for base in self.bases[-1:])])
+        """The highest revision that can be restored."""
+        return self.stamp.revision
 
     def after(self, segment: Segment, number: int) -> Span:
         """Return the span that ends with this segment."""
@@ -215,6 +216,11 @@ class Archive:
     def segments(self, timeline: Timeline, numbers: range, progress: Progress, what: str) -> Iterator[Segment | Damage]:
         """Yield each of these segments, or why it cannot be read."""
         return in_parallel(partial(self.segment, timeline), numbers, progress, what)
+
+    def first_unlisted(self, timeline: int, numbers: range) -> int | None:
+        """Return the first of these segments that does not exist, without reading any; None if all exist."""
+        listed = set(self._numbers(f"{timeline:06d}/log", after=segment_name(timeline, numbers.start - 1)))
+        return next((number for number in numbers if number not in listed), None)
 
     def base(self, timeline: Timeline, number: int) -> Base:
         return self.read(base_name(timeline.number, number), Base, timeline)

@@ -52,6 +52,7 @@ class Board:
         gapped: the numbers of the last timelines of which this process knows that only gaps separate them.
         base: the newest base of a timeline.
         needs_base: set if the archive cannot be restored beyond some damage, until a new base is stored.
+        needs_check: set if damage was found, until the next check of all objects.
         restored: the last stamp that the standby has reached, with the ID of its timeline.
         has_mismatch: whether a replay has differed from the cluster. Nothing is deleted then.
         problems: the current problem of each task.
@@ -64,6 +65,7 @@ class Board:
     gapped: range = range(0)
     base: Base | None = None
     needs_base: bool = False
+    needs_check: bool = False
     restored: tuple[int, Stamp] | None = None
     has_mismatch: bool = False
     verified_at: float = 0.0
@@ -104,12 +106,15 @@ class Board:
         if (confirmed := self.confirmed()) is None:
             return status
         span, contact = confirmed
-        status.segment = span.segment_count
+        status.segment, status.contact_at = span.segment_count, contact.stamp.begin
         if (base := self.base_of(span)) is None:
             return status  # Segments without a base cannot be restored.
+        status.base, status.is_damaged = base.number, self.needs_base
+        if status.is_damaged:
+            return status
         # While the cluster's log does not grow, an old stamp is as good as the newest one.
         stored = contact.stamp if contact.stamp.index <= span.end.index else span.stamp
-        status.base, status.stored_at, status.stored_revision = base.number, stored.begin, stored.revision
+        status.stored_at, status.stored_revision = stored.begin, stored.revision
         if (restored := self.restored) is not None and restored[0] == span.timeline.id:
             status.restored_at, status.restored_revision = restored[1].begin, restored[1].revision
         return status

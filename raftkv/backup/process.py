@@ -16,6 +16,7 @@ from raftkv.backup.archive import Archive, status_name
 from raftkv.backup.bases import BaseKeeper
 from raftkv.backup.board import Board, Options, log
 from raftkv.backup.errors import BackupError
+from raftkv.backup.health import Inspector
 from raftkv.backup.retention import RetentionKeeper
 from raftkv.backup.source import Source, ask
 from raftkv.backup.standby import StandbyKeeper
@@ -80,6 +81,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
         tasks: dict[str, tuple[Callable[[], None], float, float]] = {
             "bases": (bases.step, PAUSE_S, 60.0),
             "verifying": (Verifier(archive, board, options).step, 5 * PAUSE_S, 600.0),
+            "inspecting": (Inspector(archive, board).step, PAUSE_S, 60.0),
             "retention": (RetentionKeeper(archive, board, options).step, PAUSE_S, 60.0),
             "status": (status.step, PAUSE_S, STATUS_S),
         }
@@ -151,7 +153,7 @@ class _StatusWriter:
             return
         news = (span.number, status.base, bool(status.restored_at), status.verified_at, len(status.problems))
         if is_forced or news != self._news or time.monotonic() - self._written_at > STATUS_S:
-            if not status.restored_at:
+            if not status.restored_at and not status.is_damaged:
                 status.restored_at, status.restored_revision = span.status.restored_at, span.status.restored_revision
             self._archive.write(status_name(span.number), status, replaces=True)
             self._written_at, self._news = time.monotonic(), news

@@ -82,7 +82,8 @@ class Verifier:
         # After a restart, an earlier verification counts only if it has found nothing.
         if not board.verified_at and not span.status.problems and span.status.verified_at <= began:
             board.verified_at = span.status.verified_at
-        if 0 <= began - board.verified_at < options.verify_every_s or board.restored[0] != span.timeline.id:
+        is_due = board.needs_check or not 0 <= began - board.verified_at < options.verify_every_s
+        if not is_due or board.restored[0] != span.timeline.id:
             return
         kept = self._archive.first_kept()
         spans = self._archive.spans()
@@ -103,4 +104,4 @@ class Verifier:
                 board.set_problem("deleting", f"cannot delete old objects: {error}; with --keep 0, none are deleted")
             else:
                 board.set_problem("deleting", "")
-        board.verified_at = began
+        board.verified_at, board.needs_check = began, False

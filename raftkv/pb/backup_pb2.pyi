@@ -34,8 +34,10 @@ class ReadResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., stamp: _Optional[_Union[Stamp, _Mapping]] = ..., founder: _Optional[int] = ..., cluster_version: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., is_compacted: _Optional[bool] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ReportResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("was_known",)
+    WAS_KNOWN_FIELD_NUMBER: _ClassVar[int]
+    was_known: bool
+    def __init__(self, was_known: _Optional[bool] = ...) -> None: ...
 
 class Position(_message.Message):
     __slots__ = ("index", "term", "term_mark", "checksum")
@@ -140,7 +142,7 @@ class Retention(_message.Message):
     def __init__(self, keep_s: _Optional[float] = ..., shorter_s: _Optional[float] = ..., proposed_at: _Optional[float] = ...) -> None: ...
 
 class Status(_message.Message):
-    __slots__ = ("archive", "reported_at", "stored_at", "stored_revision", "restored_at", "restored_revision", "verified_at", "problems", "segment", "base")
+    __slots__ = ("archive", "reported_at", "stored_at", "stored_revision", "restored_at", "restored_revision", "verified_at", "problems", "segment", "base", "is_damaged", "contact_at", "is_forgotten")
     ARCHIVE_FIELD_NUMBER: _ClassVar[int]
     REPORTED_AT_FIELD_NUMBER: _ClassVar[int]
     STORED_AT_FIELD_NUMBER: _ClassVar[int]
@@ -151,6 +153,9 @@ class Status(_message.Message):
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     BASE_FIELD_NUMBER: _ClassVar[int]
+    IS_DAMAGED_FIELD_NUMBER: _ClassVar[int]
+    CONTACT_AT_FIELD_NUMBER: _ClassVar[int]
+    IS_FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     archive: str
     reported_at: float
     stored_at: float
@@ -161,7 +166,16 @@ class Status(_message.Message):
     problems: _containers.RepeatedScalarFieldContainer[str]
     segment: int
     base: int
-    def __init__(self, archive: _Optional[str] = ..., reported_at: _Optional[float] = ..., stored_at: _Optional[float] = ..., stored_revision: _Optional[int] = ..., restored_at: _Optional[float] = ..., restored_revision: _Optional[int] = ..., verified_at: _Optional[float] = ..., problems: _Optional[_Iterable[str]] = ..., segment: _Optional[int] = ..., base: _Optional[int] = ...) -> None: ...
+    is_damaged: bool
+    contact_at: float
+    is_forgotten: bool
+    def __init__(self, archive: _Optional[str] = ..., reported_at: _Optional[float] = ..., stored_at: _Optional[float] = ..., stored_revision: _Optional[int] = ..., restored_at: _Optional[float] = ..., restored_revision: _Optional[int] = ..., verified_at: _Optional[float] = ..., problems: _Optional[_Iterable[str]] = ..., segment: _Optional[int] = ..., base: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., contact_at: _Optional[float] = ..., is_forgotten: _Optional[bool] = ...) -> None: ...
+
+class Statuses(_message.Message):
+    __slots__ = ("statuses",)
+    STATUSES_FIELD_NUMBER: _ClassVar[int]
+    statuses: _containers.RepeatedCompositeFieldContainer[Status]
+    def __init__(self, statuses: _Optional[_Iterable[_Union[Status, _Mapping]]] = ...) -> None: ...
 
 class Standby(_message.Message):
     __slots__ = ("timeline", "base", "segment", "stamp", "is_closed", "notes", "taken_to", "closed_at")

@@ -141,31 +141,29 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     """Show what would be lost if the cluster were destroyed now, when a restore was last proven, and which times can be
     restored. Only the archive is read. The exit code is 1 if it has a problem, or no write from the last three minutes.
     """
-    from raftkv.backup import retention
-    from raftkv.backup.archive import Archive, Span
+    from raftkv.backup import health, retention
+    from raftkv.backup.archive import Archive
     from raftkv.backup.errors import Damage
     from raftkv.backup.plan import described
-    from raftkv.backup.times import shown
+    from raftkv.backup.times import is_future, shown
     from raftkv.diagnosis.doctor.backups import age_in_words
 
     is_json = wants_json(settings)
-    with closing(Archive.at(arguments[0], key_file)) as archive:
-        spans, problems = archive.spans(), []
+    with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
+        found = health.examine(archive, progress)
+        restorable, problems = list(found.restorable), list(found.problems)
         try:
             kept = retention.stored_in(archive)
         except Damage as error:
-            kept, problems = None, [str(error)]
-    readable = [span for span in spans if isinstance(span, Span)]
-    problems += [str(span) for span in spans if not isinstance(span, Span)]
-    problems += [text for span in readable for text in span.damage]
-    restorable = [span for span in readable if span.bases]
+            kept = None
+            problems.append(str(error))
     if not restorable:
-        raise Failure(f"nothing can be restored from {archive}: {problems[0] if problems else 'it has no base yet'}")
+        raise Failure(f"nothing can be restored from {archive}: {problems[0]}")
     last, now = restorable[-1], time.time()
     problems += last.status.problems
-    if last is not spans[-1]:
-        problems.append("the latest timeline has no base yet")
-    if now - last.stamp.begin > STALE_S:
+    if is_future(last.stamp.begin):
+        problems.append("the archive ends in the future, so its age is unknown: check the clocks")
+    elif now - last.stamp.begin > STALE_S and not last.damage:
         problems.append("the archive is not being written: is raftkv backup run running?")
     if is_json:
         click.echo(json.dumps(_as_json(restorable, problems) | {"keep_s": kept.keep_s if kept else None}))
@@ -219,16 +217,47 @@ def _as_json(spans: list[Span], problems: list[str]) -> dict[str, Any]:
 @takes("ARCHIVE", "backup verify needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
 def verify(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
-    """Read every object of ARCHIVE, and list those that are damaged or missing. The exit code is 1 if there are any."""
-    from raftkv.backup import verifying
+    """Read every object of ARCHIVE, and list those that are damaged or missing. The exit code is 1 if there are any, or
+    if the latest timeline cannot be restored.
+    """
+    from raftkv.backup import health, verifying
     from raftkv.backup.archive import Archive
 
     is_json = wants_json(settings)
     with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
-        texts = [fault.text for fault in verifying.verify(archive, archive.spans(), progress)]
+        found = health.examine(archive, progress)
+        faults = verifying.verify(archive, found.spans, progress)
+    texts = list(dict.fromkeys([*(fault.text for fault in faults), *found.problems]))
     click.echo(json.dumps({"problems": texts}) if is_json else "\n".join(texts) or "every object is intact")
     if texts:
         raise AlreadyReported
+
+
+@backup.subcommand(
+    "forget",
+    "End the warnings about an archive that is no longer used.",
+    examples="raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 backup forget s3://backups/old\n",
+    extra="server",
+)
+@takes("ARCHIVE", "backup forget needs one argument: the archive, as raftkv doctor names it")
+def forget(settings: Settings, arguments: tuple[str, ...]) -> None:
+    """Make the members at --endpoints drop what they know about ARCHIVE. The archive itself is not accessed.
+
+    Members report a backup that has stopped until it runs again, or until this command. Give it the endpoints of all.
+    """
+    from raftkv.backup.places import place_at
+    from raftkv.backup.source import ask
+    from raftkv.pb import paths
+    from raftkv.pb.backup_pb2 import Status
+
+    request = Status(archive=str(place_at(arguments[0])), is_forgotten=True)
+    with caller_of(settings) as caller:
+        known = [
+            ask(caller, at, paths.BACKUP_REPORT, request, caller.timeouts.call_s).was_known for at in caller.endpoints
+        ]
+    if not any(known):
+        raise Failure(f"no member knows {request.archive}; allowed: an archive that raftkv doctor names")
+    click.echo(f"members that have forgotten {request.archive}: {sum(known)}")
 
 
 @backup.subcommand(

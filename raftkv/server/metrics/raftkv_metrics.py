@@ -59,18 +59,15 @@ class OwnCollector(Collector):
         yield self._certificate_ends()
 
     def _backups(self) -> Iterator[Metric]:
-        """Yield the metrics about the continuous backup, which have no values until a backup process has reported."""
-        statuses = self._sources.backups.statuses.values()
-        recent = [one for one in statuses if time.time() - one.reported_at < RECENT_S]
-        for name, value in (
-            ("backup_stored_timestamp_seconds", max((one.stored_at for one in statuses), default=0)),
-            ("backup_restored_timestamp_seconds", max((one.restored_at for one in statuses), default=0)),
-            ("backup_problems", sum(len(one.problems) for one in recent)),
-        ):
-            family = _family(name)
-            if statuses:
-                family.add_metric((), value)
-            yield family
+        """Yield the metrics about each archive, which have no values until a backup process has reported."""
+        stored = _family("backup_stored_timestamp_seconds", "archive")
+        restored = _family("backup_restored_timestamp_seconds", "archive")
+        problems = _family("backup_problems", "archive")
+        for one in self._sources.backups.reports.current():
+            stored.add_metric((one.archive,), one.stored_at)
+            restored.add_metric((one.archive,), one.restored_at)
+            problems.add_metric((one.archive,), len(one.problems) if time.time() - one.reported_at < RECENT_S else 0)
+        yield from (stored, restored, problems)
 
     def _spares(self) -> Metric:
         family, voters = _family("spares"), self._sources.voters

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from raftkv.pb import paths
 from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
+from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
@@ -98,7 +99,7 @@ class AllServices:
         opened.callback(passwords.close)
         self.health = HealthService(node, look_s=config.heartbeat_interval_ms / 1000)
         cluster = ClusterService(node, parts.members)
-        self.backups = BackupService(node)
+        self.backups = BackupService(node, BackupReports(config.data_dir))
         services = (
             kv,
             self._store,

@@ -13,6 +13,7 @@ from raftkv.errors import InvalidArgument
 from raftkv.lineage import Lineage
 from raftkv.node import Node
 from raftkv.pb import backup_pb2, paths
+from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
@@ -23,8 +24,6 @@ RESPONSE_BYTES: Final = 1 << 20
 RESPONSE_ENTRIES_MAX: Final = 2_000
 """A response ends with the entry that reaches one of these limits. Building it blocks the event loop for a few ms."""
 STATUS_BYTES_MAX: Final = 16 << 10
-ARCHIVES_MAX: Final = 8
-"""Number of archives whose status a member keeps. A further one replaces the oldest."""
 
 
 def entry_checksum(data: bytes) -> int:
@@ -33,15 +32,11 @@ def entry_checksum(data: bytes) -> int:
 
 
 class BackupService:
-    """Serves the backup processes of a cluster.
+    """Serves the backup processes of a cluster."""
 
-    Attributes:
-        statuses: the last report about each archive since this node started, the oldest first.
-    """
-
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, reports: BackupReports) -> None:
         self._node = node
-        self.statuses: dict[str, backup_pb2.Status] = {}
+        self.reports = reports
 
     def methods(self) -> dict[str, Serve]:
         return {paths.BACKUP_READ: self.read, paths.BACKUP_REPORT: self.report}
@@ -71,17 +66,7 @@ class BackupService:
     async def report(self, status: backup_pb2.Status, _context: Context) -> backup_pb2.ReportResponse:
         if status.ByteSize() > STATUS_BYTES_MAX:
             raise InvalidArgument(f"raftkv: the status has {status.ByteSize()} bytes; allowed: {STATUS_BYTES_MAX}")
-        status.reported_at = time.time()
-        # A process that has just started, or a second one, might know less than an earlier report.
-        if (earlier := self.statuses.pop(status.archive, None)) is not None:
-            if earlier.stored_at > status.stored_at:
-                status.stored_at, status.stored_revision = earlier.stored_at, earlier.stored_revision
-            if earlier.restored_at > status.restored_at:
-                status.restored_at, status.restored_revision = earlier.restored_at, earlier.restored_revision
-        self.statuses[status.archive] = status
-        if len(self.statuses) > ARCHIVES_MAX:
-            del self.statuses[next(iter(self.statuses))]
-        return backup_pb2.ReportResponse()
+        return backup_pb2.ReportResponse(was_known=self.reports.add(status))
 
     def _position(self, index: int, lineage: Lineage) -> backup_pb2.Position:
         raft, term = self._node.raft, lineage.term_at(index)

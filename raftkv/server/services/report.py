@@ -144,7 +144,7 @@ class ReportService:
                 slowed=[report_pb2.Slowed(member=one, share=share) for one, share in node.pacer.slowed_shares.items()],
                 is_refusing=node.admission.is_overloaded,
             ),
-            backups=self._backups.statuses.values(),
+            backups=self._backups.reports.current(),
             # Read the clock last, because the caller compares this time with the arrival of the response.
             clock=time.time(),
         )

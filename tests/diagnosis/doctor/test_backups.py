@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.diagnosis.doctor.backups import in_words
+from raftkv.diagnosis.doctor.backups import in_words, state_of
 from raftkv.diagnosis.doctor.summary import examine
 from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy
 
@@ -41,3 +41,24 @@ def test_doctor_names_every_archive_that_can_be_restored() -> None:
         "the backup in /backups lacks at most the last 2.0 s",
         "the backup in s3://b lacks at most the last 4.0 s",
     ]
+
+
+@pytest.mark.parametrize(
+    ("status", "lack"),
+    [
+        ({"stored_at": NOW - 3 * 3600}, "the writes of the last 3 hours"),
+        ({"is_damaged": True}, "objects that a restore needs"),
+        (
+            {"stored_at": NOW + 3600, "stored_revision": 2},
+            "the writes since an unknown time, because a clock was wrong",
+        ),
+    ],
+    ids=["behind", "damaged", "in the future"],
+)
+def test_a_good_archive_does_not_hide_a_bad_one(status, lack):
+    reports = healthy()
+    reports["n2"].backups.add(**CURRENT)
+    reports["n2"].backups.add(**CURRENT | {"archive": "s3://b"} | status)
+
+    assert [finding.what for finding in examine(cluster_of(reports))] == [f"the backup in s3://b lacks {lack}"]
+    assert [state["archive"] for state in state_of(cluster_of(reports))["archives"]] == ["/backups", "s3://b"]
