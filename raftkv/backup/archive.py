@@ -206,7 +206,7 @@ class Archive:
                 if isinstance(error, Unreadable) and number == numbers[-1]:
                     raise
                 continue
-            if ours.id == timeline.id or (has_expired and _origin_of(ours) == _origin_of(timeline)):
+            if ours.id == timeline.id or (has_expired and origin_of(ours) == origin_of(timeline)):
                 return True
         return False
 
@@ -297,7 +297,7 @@ class Archive:
                 yield int(digits)
 
 
-def _origin_of(timeline: Timeline) -> int:
+def origin_of(timeline: Timeline) -> int:
     """Return the founder, which a restore keeps. Only a cluster from before the marks of leaders has none."""
     return timeline.founder or timeline.cluster_id
 

@@ -93,7 +93,9 @@ def restore(
         cluster_id = fencing.make_cluster(new, bump)
     if span is not spans[-1] and span.stamp.end < target.time and not (target.revision or timeline):
         notes.append(f"timeline {span.number} ends there, and no later timeline has a base for this restore")
-    notes.append(f"to back up the new cluster to {archive}, first run raftkv backup new-timeline with its endpoints")
+    notes.append(
+        f"only if the new cluster replaces the old one, give it {archive}: run raftkv backup new-timeline with its endpoints"
+    )
     return Restored(
         timeline=span.number, reached=reached, cluster_id=cluster_id, revision=reached.revision + bump, notes=notes
     )

@@ -141,7 +141,7 @@ class Shipper:
     @contextmanager
     def _receiving(self, span: Span) -> Iterator[tuple[Receiver, threading.Thread]]:
         self._spool = Spool(self._work, self._options.buffer_bytes)
-        receiver = Receiver(self._source, self._spool, self._board, span, self._options.interval_s)
+        receiver = Receiver(self._source, self._work, self._spool, self._board, span, self._options.interval_s)
         thread = self._board.start("receiving", receiver.run)
         try:
             yield receiver, thread
@@ -187,9 +187,12 @@ def _position_in(segment: Segment, count: int) -> Position:
 class Receiver:
     """Collects the entries after a span in segments, and adds one to the spool after each interval."""
 
-    def __init__(self, source: Source, spool: Spool, board: Board, span: Span, interval_s: float) -> None:
+    def __init__(
+        self, source: Source, work: WorkDirectory, spool: Spool, board: Board, span: Span, interval_s: float
+    ) -> None:
         self.is_wanted = True
         self._source = source
+        self._work = work
         self._spool = spool
         self._board = board
         self._timeline = span.timeline
@@ -232,6 +235,7 @@ class Receiver:
             self._cut()  # These might be the last entries of a cluster that is gone.
             raise
         self._add(found)
+        self._work.mark_contact()
         if is_ending and not self._board.last_index:
             self._board.last_index = found.stamp.index
         ahead_s = max(found.stamp.begin - time.time(), asked_at - found.stamp.end)

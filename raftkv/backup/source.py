@@ -74,8 +74,9 @@ class Source:
                 continue
             if why := _why_other(found, timeline, after, revision):
                 raise OtherHistory(
-                    f"the cluster at {endpoint} is not backed up, because {why}. Use another archive, or make this "
-                    "cluster the latest backup with raftkv backup new-timeline"
+                    f"the cluster at {endpoint} is not backed up, because {why}. If it has lost its data, stop it and "
+                    "run raftkv backup restore. A second cluster needs another archive. Only if it replaces the one in "
+                    "the archive, make this cluster the latest backup with raftkv backup new-timeline"
                 )
             if not found.is_compacted:
                 self.endpoint, self._timeout_s = endpoint, max(TIMEOUT_MIN_S, 0.95 * self._timeout_s)

@@ -15,6 +15,7 @@ from raftkv.backup.archive import Archive, Span, segment_name
 from raftkv.backup.bases import empty_directory, open_base
 from raftkv.backup.board import Board, Stopped, log
 from raftkv.backup.errors import BackupError, Damage, Mismatch
+from raftkv.backup.ownership import succeeds
 from raftkv.backup.replay import LATEST, Replay, Target
 from raftkv.backup.restore import notes_on
 from raftkv.backup.work_directory import WorkDirectory, remove_tree
@@ -159,6 +160,8 @@ class StandbyKeeper:
             # A new standby of the old cluster would only slow down the start of the new one.
             raise BackupError("the standby was taken over: start this process again, with the new endpoints")
         self._released_timeline = 0
+        if note is not None and not succeeds(span.timeline, note.timeline) and self._board.confirmed() is None:
+            return  # The archive was given to a cluster that this process does not back up, which the shipper reports.
         is_current = note is not None and note.timeline.id == span.timeline.id
         is_new = base is not None and not (is_current and note is not None and note.base >= base.number)
         has_failed = base is not None and self._damaged is not None and self._damaged[0] == base.id

@@ -15,6 +15,7 @@ from typing import Final
 
 from raftkv.backup.archive import Archive, Progress, Span
 from raftkv.backup.errors import BackupError, Damage
+from raftkv.backup.ownership import succeeds
 from raftkv.backup.plan import span_for
 from raftkv.backup.replay import LATEST, restored
 from raftkv.backup.restore import Fencing, Restored
@@ -119,6 +120,11 @@ def _catch_up(
         span = span_for(spans, LATEST)
         if (note := standby.note) is not None and note.timeline.number > span.number:
             raise BackupError(f"the standby has timeline {note.timeline.number}, of which {archive} has no base")
+        if note is not None and not succeeds(span.timeline, note.timeline):
+            raise BackupError(
+                f"the standby is of the cluster {note.timeline.cluster_id:x}, but {archive} was given to another one "
+                f"({span.timeline.cluster_id:x}), for which there is raftkv backup restore"
+            )
         if note is not None and not _is_trusted(note):
             with suppress(CorruptionError):  # The standby is removed then, and restored below.
                 standby.open()

@@ -1,6 +1,6 @@
 """The local files of a backup process.
 
-    run.lock         locked by the process
+    run.lock         locked by the process, and touched after each read from the cluster
     spool/N          segments that were received, and that the archive might not have yet
     standby/         a database that was restored from the archive
     standby.note     describes this database; without the note, the database is incomplete
@@ -60,6 +60,18 @@ class WorkDirectory:
             except BlockingIOError:
                 is_locked = False
             yield is_locked
+
+    def mark_contact(self) -> None:
+        """Show to a take-over that the cluster has a leader."""
+        with suppress(OSError):  # The spool reports a failing disk, and the take-over also asks the members itself.
+            os.utime(self.path / "run.lock")
+
+    def contact_at(self) -> float:
+        """Return the time of the last `mark_contact`; 0 if no process has run here."""
+        try:
+            return (self.path / "run.lock").stat().st_mtime
+        except FileNotFoundError:
+            return 0.0
 
     def note(self) -> Standby | None:
         """Return the description of the standby database; None if there is no such database."""

@@ -43,6 +43,11 @@ def reason_of(error: Exception, *, tls: bool = False) -> str:
     return str(error)
 
 
+def shows_server(reason: str) -> bool:
+    """Return whether a reason from `reason_of` shows that a server has accepted the connection, and then failed it."""
+    return any(words in reason for words in ("TLS", "certificate", HUNG_UP))
+
+
 def _alert(reason: str) -> str:
     """Explain a TLS alert, given by OpenSSL's name, such as `TLSV13_ALERT_CERTIFICATE_REQUIRED`."""
     name = reason.rpartition("ALERT_")[2]

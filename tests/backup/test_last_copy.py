@@ -10,14 +10,14 @@ from typing import NoReturn
 import pytest
 
 from raftkv.backup import bases, retention, source, take_over, verifying
-from raftkv.backup.archive import Archive, Span, copy_of, expired_name, no_progress, timeline_name
+from raftkv.backup.archive import Archive, Span, base_name, copy_of, expired_name, no_progress, part_name, timeline_name
 from raftkv.backup.board import Board, Contact, Options
 from raftkv.backup.errors import BackupError
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import LATEST, restored
 from raftkv.backup.restore import EPOCH, Fencing
 from raftkv.backup.shipping import Shipper
-from raftkv.backup.standby import Standby, note_on
+from raftkv.backup.standby import Standby, StandbyKeeper, note_on
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.errors import Unavailable
 from raftkv.net.caller import Caller
@@ -93,6 +93,21 @@ def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work
 
     assert (result.code, work.note()) == (1, note)
     assert "--without-archive" in result.err
+
+
+def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster(own, work):
+    note, base = work.note(), own.span(1).bases[0]
+    part, staging = own.content(part_name(1, base, 0)), own.begin_timeline(Timeline(cluster_id=7, founder=7), 1)
+    base.timeline_id, base.segment = staging.id, 1
+    own.write(part_name(2, base, 0), part)
+    own.write(base_name(2, 1), base)
+    keeper = StandbyKeeper(own, work, Board(span=own.span(2), base=base))
+
+    keeper.step()
+    keeper.close()
+
+    assert "was given to another one" in taken_over(own, work).err
+    assert work.note() == note
 
 
 def test_a_take_over_does_not_go_back_to_an_earlier_timeline(own: Archive, work: WorkDirectory) -> None:

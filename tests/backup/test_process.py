@@ -201,9 +201,10 @@ def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_requ
             shutil.rmtree(cluster.data_path("n1"))
             cluster.start()
             wait_problem(board, "it was created again")
+            wait_problem(board, "run raftkv backup restore")
             refused = keys_at(archive, tmp_path / "state")
 
-            assert at(caller, "backup", "new-timeline", archive).code == 0
+            assert at(caller, "backup", "new-timeline", archive, "--yes").code == 0
 
             wait_restored(board)
     assert [kv.key for kv in refused.kvs] == [b"precious"]

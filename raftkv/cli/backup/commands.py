@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftkv.cli.backup.common import key_file_option, steps_shown, work_dir_option
+from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work_dir_option
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup, takes
-from raftkv.cli.options import Duration, Settings, wants_json
+from raftkv.cli.options import Duration, Settings, flag, wants_json
 from raftkv.cli.units import parse_size
 
 if TYPE_CHECKING:
@@ -268,21 +268,37 @@ def forget(settings: Settings, arguments: tuple[str, ...]) -> None:
 )
 @takes("ARCHIVE", "backup new-timeline needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
-def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
+@flag("--yes", help="Do not ask, even if another cluster still writes to the archive.")
+def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str, yes: bool) -> None:
     """Make the cluster at --endpoints the one whose writes ARCHIVE receives. `raftkv backup run` then continues with it.
 
     As soon as it has a base, this cluster is the latest backup, even if it is empty. The earlier timelines can still be
-    restored until they are older than --keep.
+    restored until they expire. The command asks before it takes the archive from another cluster. Without a terminal, it
+    fails if that cluster still writes to the archive, which can take a minute to find out.
     """
-    from raftkv.backup.archive import Archive
-    from raftkv.backup.errors import MissingKey
+    from raftkv.backup import ownership
+    from raftkv.backup.archive import Archive, Span
+    from raftkv.backup.errors import Unreadable
     from raftkv.backup.source import Source
+    from raftkv.backup.times import shown
 
     with closing(Archive.at(arguments[0], key_file)) as archive, caller_of(settings) as caller:
-        spans = archive.spans()
-        if isinstance(spans[-1], MissingKey):
-            raise spans[-1]
-        timeline = Source(caller).present()
+        spans, source = archive.spans(), Source(caller)
+        if isinstance(last := spans[-1], Unreadable):  # This also checks the key.
+            raise last
+        timeline = source.present()
+        if not yes and isinstance(last, Span) and not ownership.is_of_cluster(last, source):
+            with steps_shown() as progress:
+                asks = sys.stdin.isatty() or ownership.is_still_written(archive, last, progress)
+            if asks:
+                click.echo(
+                    f"{archive} belongs to another cluster ({last.timeline.cluster_id:x}), which was alive at "
+                    f"{shown(ownership.last_seen_at(last))}. That cluster would no longer be backed up, and a restore "
+                    f"would give the data of this one ({timeline.cluster_id:x}).",
+                    err=True,
+                )
+                confirm("Take the archive?", is_confirmed=False)
+            timeline = source.present()
         timeline.reason = "raftkv backup new-timeline"
         archive.place.prepare()
         timeline = archive.begin_timeline(timeline, archive.first_kept()[0] + len(spans) - 1)

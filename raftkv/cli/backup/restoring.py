@@ -25,7 +25,6 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given, wants_json
-from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
 
 if TYPE_CHECKING:
     from raftkv.backup.lost import LostWrite
@@ -173,6 +172,7 @@ def take_over(
 
     from raftkv.backup import take_over as taking
     from raftkv.backup.archive import Archive
+    from raftkv.backup.ownership import ContactWatch
     from raftkv.backup.restore import marking_failure
     from raftkv.backup.times import shown
     from raftkv.backup.work_directory import WorkDirectory
@@ -180,22 +180,30 @@ def take_over(
     config = member.config()
     if not Path(work_dir).is_dir():
         raise Failure(f"there is no directory {work_dir}; allowed: the --work-dir of raftkv backup run")
+    work = WorkDirectory(Path(work_dir))
+    watch = ContactWatch(work)
     if not force:
         _check_gone(settings)
     with marking_failure(config), closing(Archive.at(address, key_file)) as archive, steps_shown() as progress:
 
+        def check_silent() -> None:
+            if not force and (why := watch.sign_of_life()):
+                raise Failure(f"the old cluster still {why}; stop it first, or pass --force")
+
         def ask(reached: Stamp) -> None:
             progress("", 0, 0)
+            check_silent()
             click.echo(
                 f"Every write that was acknowledged before {shown(reached.begin)} is here (revision "
                 f"{reached.revision}). Later writes might be missing.",
                 err=True,
             )
             confirm("Take over?", is_confirmed=yes)
+            check_silent()  # The cluster might have returned while the person was thinking.
 
         result = taking.take_over(
             None if without_archive else archive,
-            WorkDirectory(Path(work_dir)),
+            work,
             config,
             member.fencing(),
             confirm=ask,
@@ -210,6 +218,7 @@ def take_over(
 
 def _check_gone(settings: Settings) -> None:
     """Raise Failure unless every member of the old cluster is unreachable or has no quorum."""
+    from raftkv.backup.ownership import sign_of_life
     from raftkv.backup.source import ask
     from raftkv.net.caller import ask_all
     from raftkv.pb import paths
@@ -220,10 +229,9 @@ def _check_gone(settings: Settings) -> None:
             return ask(caller, endpoint, paths.BACKUP_READ, ReadRequest(), OLD_CLUSTER_S)
 
     for endpoint, answer in zip(settings.endpoints, ask_all(settings.endpoints, read), strict=True):
-        if not isinstance(answer, Unavailable | DeadlineExceeded):
-            how = f"answers ({answer.message})" if isinstance(answer, RequestError) else "has a leader"
+        if how := sign_of_life(answer):
             raise Failure(f"the old cluster still {how} at {endpoint}; stop it first, or pass --force")
-        click.echo(f"{endpoint}: {answer.message}", err=True)
+        click.echo(f"{endpoint}: {answer}", err=True)
 
 
 def _serve(config: ServerConfig) -> list[str]:

@@ -1,0 +1,83 @@
+"""Decides whether an archive or a standby may pass to another cluster. A live cluster keeps both, unless a person
+confirms.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from raftkv.backup.archive import Archive, Progress, Span, origin_of
+from raftkv.backup.plan import SILENT_MAX_S
+from raftkv.backup.source import Gap, OtherHistory, Source
+from raftkv.backup.times import CLOCK_ERROR_MAX_S
+from raftkv.backup.work_directory import WorkDirectory
+from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
+from raftkv.net.caller import NoConnection
+from raftkv.net.connect_reason import shows_server
+from raftkv.pb.backup_pb2 import Timeline
+
+LOOK_S: Final = 1.0
+CONTACT_S: Final = 0.6
+"""A backup process reads from a live cluster about three times within this time."""
+
+
+def succeeds(later: Timeline, earlier: Timeline) -> bool:
+    """Return whether a timeline is of the same cluster as an earlier one, or has taken over from it."""
+    return origin_of(later) == origin_of(earlier) and (later.cluster_id == earlier.cluster_id or bool(later.parent))
+
+
+def is_of_cluster(span: Span, source: Source) -> bool:
+    """Return whether the cluster has the history of this timeline. Raises BackupError."""
+    try:
+        source.read(span.timeline, span.end, span.stamp.revision)
+    except (Gap, OtherHistory) as error:
+        return isinstance(error, Gap)
+    return True
+
+
+def last_seen_at(span: Span) -> float:
+    """Return the last time at which the cluster of a timeline is known to have had a leader."""
+    return max(span.stamp.begin, span.status.stored_at, span.status.contact_at)
+
+
+def is_still_written(archive: Archive, span: Span, progress: Progress) -> bool:
+    """Return whether a live cluster writes to a timeline. If it did so within the last minute, this waits for up to a
+    minute, because an idle cluster writes no more often.
+    """
+    began = time.time()
+    silent_s = max(0.0, began - max(last_seen_at(span), span.status.reported_at))
+    deadline = time.monotonic() + SILENT_MAX_S - silent_s
+    while time.monotonic() < deadline:
+        progress("waiting up to a minute to see whether another cluster writes to the archive", 0, 1)
+        time.sleep(LOOK_S)
+        now = archive.span(span.number)
+        if now.segment_count > span.segment_count or last_seen_at(now) > max(began, last_seen_at(span)):
+            return True
+    return False
+
+
+def sign_of_life(answer: object) -> str:
+    """Describe how the result of a read from a member shows that its cluster might be alive; empty if it does not."""
+    if not isinstance(answer, RequestError):
+        return "has a leader"
+    is_refused = isinstance(answer, NoConnection) and shows_server(answer.message)
+    return f"answers ({answer.message})" if is_refused or not isinstance(answer, Unavailable | DeadlineExceeded) else ""
+
+
+class ContactWatch:
+    """Notices if the backup process of a work directory still reads from its cluster. That process has the right
+    endpoints and certificates, which the operator's shell might lack.
+    """
+
+    def __init__(self, work: WorkDirectory) -> None:
+        self._work = work
+        self._contact_at = work.contact_at()
+        is_recent = time.time() - self._contact_at < CLOCK_ERROR_MAX_S
+        self._until = time.monotonic() + (CONTACT_S if is_recent else 0.0)
+
+    def sign_of_life(self) -> str:
+        """Describe that the process has read from the cluster since this watch was created; empty if it has not."""
+        time.sleep(max(0.0, self._until - time.monotonic()))
+        has_read = self._work.contact_at() != self._contact_at
+        return f"has a leader, from which the backup process in {self._work.path} reads" if has_read else ""

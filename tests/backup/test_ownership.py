@@ -1,0 +1,89 @@
+"""A live cluster keeps its archive."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.backup import ownership
+from raftkv.backup.archive import segment_name
+from raftkv.errors import PermissionDenied, Unavailable
+from raftkv.net.caller import NoConnection
+from raftkv.net.connect_reason import reason_of
+from tests.backup.world import at, backing_up, raftkv, wait_restored
+from tests.support import wait_for
+
+
+def failed(error, *, tls=True):
+    return NoConnection(reason_of(error, tls=tls))
+
+
+def untrusted():
+    error = ssl.SSLCertVerificationError()
+    error.verify_message = "self-signed certificate"
+    return error
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_alive"),
+    [
+        (failed(untrusted()), True),
+        (failed(ConnectionResetError()), True),
+        (failed(ConnectionResetError(), tls=False), True),
+        (PermissionDenied("etcdserver: permission denied"), True),
+        (failed(ConnectionRefusedError(111, "refused")), False),
+        (Unavailable("etcdserver: no leader"), False),
+    ],
+    ids=["unknown CA", "no client certificate", "no https", "no role", "refused", "no quorum"],
+)
+def test_a_server_that_fails_the_handshake_is_alive(answer, is_alive):
+    assert bool(ownership.sign_of_life(answer)) == is_alive
+
+
+def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller, archive, tmp_path, monkeypatch):
+    work, init = tmp_path / "work", ownership.ContactWatch.__init__
+
+    def begin_and_wait_for_a_read(self, directory):
+        init(self, directory)
+        before = directory.contact_at()
+        wait_for(lambda: directory.contact_at() != before)
+
+    monkeypatch.setattr(ownership, "CONTACT_S", 0.0)
+    monkeypatch.setattr(ownership.ContactWatch, "__init__", begin_and_wait_for_a_read)
+    flags = ("--work-dir", work, "--data-dir", tmp_path / "new", "--yes", "--prepare-only")
+    with backing_up(archive, caller.endpoints, work) as board:
+        wait_restored(board)
+
+        result = raftkv("--endpoints", f"unix://{tmp_path}/none", "backup", "take-over", archive, *flags)
+
+    assert "still has a leader, from which the backup process" in result.err
+    assert (result.code, len(archive.spans())) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("is_written", "flags", "timelines"),
+    [(True, [], 1), (True, ["--yes"], 2), (False, [], 2)],
+    ids=["alive", "yes", "dead"],
+)
+def test_new_timeline_needs_a_confirmation_while_another_cluster_writes(
+    caller, own, tmp_path, monkeypatch, is_written, flags, timelines
+):
+    span = own.span(1)
+    segment = own.segment(span.timeline, span.segment_count)
+    segment.stamps[-1].begin = time.time()
+    own.write(segment_name(1, span.segment_count), segment, replaces=True)
+
+    def sleep(_seconds):
+        clock.now += 30
+        if is_written and clock.now >= 60:
+            own.write(segment_name(1, span.segment_count + 1), segment)
+
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now, time=lambda: segment.stamps[-1].begin, sleep=sleep)
+    monkeypatch.setattr(ownership, "time", clock)
+
+    result = at(caller, "backup", "new-timeline", own, "--key-file", tmp_path / "key", *flags)
+
+    assert (len(own.spans()), "belongs to another cluster" in result.err) == (timelines, timelines == 1), result
