@@ -128,9 +128,10 @@ class Archive:
     All methods raise BackupError if the place fails, and Damage if an object that they need is missing or altered.
     """
 
-    def __init__(self, place: Place, keys: Sequence[bytes] = ()) -> None:
+    def __init__(self, place: Place, keys: Sequence[bytes] = (), *, compresses: bool = True) -> None:
         self.place = place
         self._keys = keys
+        self._compresses = compresses
 
     @staticmethod
     def at(address: str, key_file: str = "") -> Archive:
@@ -171,7 +172,7 @@ class Archive:
     def write(self, name: str, content: Message | bytes, *, replaces: bool = False) -> bool:
         """Store an object. Returns False if it exists, unless `replaces` is set."""
         data = content if isinstance(content, bytes) else content.SerializeToString()
-        return self.place.put(name, wrap(name, data, self._keys), replaces=replaces)
+        return self.place.put(name, wrap(name, data, self._keys, compresses=self._compresses), replaces=replaces)
 
     def renew(self, name: str) -> None:
         """Encrypt an object with the current key, if it has an older one."""

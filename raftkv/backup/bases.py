@@ -6,8 +6,8 @@ import math
 import os
 import secrets
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +16,7 @@ from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.work_directory import remove_tree
 from raftkv.client.snapshot_file import SnapshotFile
-from raftkv.errors import RaftkvError, RequestError
+from raftkv.errors import CorruptionError, RaftkvError, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.backup_pb2 import Base, Stamp, Timeline
@@ -90,6 +90,8 @@ class BaseKeeper:
         self._looked_at = self._repaired_at = self._retry_at = -math.inf
         self._pause_s = self._download_s = 0.0
         self._failure = ""
+        self._blamed: list[str] = []
+        """The members whose snapshot has failed, the most recent one last."""
 
     def step(self) -> None:
         board = self._board
@@ -98,6 +100,7 @@ class BaseKeeper:
         if span.timeline.id != self._timeline_id:
             self._timeline_id, self._count = span.timeline.id, span.base_count
             board.base = span.bases[-1] if span.bases else None
+            self._retry_at = -math.inf  # Without a base, no write of the new timeline can be restored.
         if time.monotonic() - self._looked_at > LOOK_S:
             self._look(span)
         confirmed = board.confirmed()
@@ -157,17 +160,19 @@ class BaseKeeper:
             # A member counts a download as a backup, so first find out whether the archive accepts writes.
             self._archive.write(part_name(span.number, base, 0), b"", replaces=True)
             began = time.monotonic()
-            base.size_bytes = self._download(contact.endpoint)
+            endpoint, base.size_bytes = self._download(contact.endpoint)
             self._download_s = time.monotonic() - began
             base.parts = math.ceil(base.size_bytes / PART_BYTES)
             end = self._next_contact(span, base).stamp.end
             base.boot, base.uptime_s = machine_id(), time.monotonic()
-            revision = snapshot_status(self._path).summary.revision
+            with self._blaming(endpoint):
+                revision = snapshot_status(self._path).summary.revision
             self._upload(span, base)
-            index = self._index_of_snapshot(span, index_min=max(span.end.index, contact.stamp.index))
+            with self._blaming(endpoint):
+                index = self._index_of_snapshot(span, index_min=max(span.end.index, contact.stamp.index))
             base.stamp.CopyFrom(Stamp(begin=contact.stamp.begin, end=end, index=index, revision=revision))
             self._wait_until(lambda: self._has_ended(span) or self._span_of(span).end.index >= index)
-            if has_ended := self._has_ended(span):
+            if self._has_ended(span):
                 self._next_contact(span, base)
         except BaseException:
             with suppress(BackupError):  # The parts expire with the next base, and the first error is the useful one.
@@ -181,23 +186,32 @@ class BaseKeeper:
             self._delete_parts(span, base)  # Another process was faster.
         if self._board.needs_base:
             self._repaired_at = time.monotonic()
-        if has_ended:  # The pause after a failure keeps frequent gaps from causing one download after another.
-            raise BackupError(f"a gap in the log has ended timeline {span.number} while its base was stored")
         self._look(span)
 
-    def _download(self, endpoint: str) -> int:
+    def _download(self, preferred: str) -> tuple[str, int]:
+        """Download a snapshot from a member that has not failed, and return its endpoint and the size."""
         with self._connect() as caller, self._path.open("wb") as file:
+            endpoint = (
+                next(one for one in (preferred, *caller.endpoints, "") if one not in self._blamed) or self._blamed[0]
+            )
             whole = SnapshotFile(file)
-            try:
-                with caller.stream(endpoint, paths.SNAPSHOT) as stream:
-                    stream.send(b"")
-                    stream.finish()
-                    while (message := stream.read()) is not None:
-                        self._board.check_running()
-                        whole.write(rpc_pb2.SnapshotResponse.FromString(message).blob)
-                return whole.finish()
-            except RequestError as error:
-                raise BackupError(f"cannot get a snapshot from {endpoint}: {error.message}") from None
+            with self._blaming(endpoint), caller.stream(endpoint, paths.SNAPSHOT) as stream:
+                stream.send(b"")
+                stream.finish()
+                while (message := stream.read()) is not None:
+                    self._board.check_running()
+                    whole.write(rpc_pb2.SnapshotResponse.FromString(message).blob)
+                return endpoint, whole.finish()
+
+    @contextmanager
+    def _blaming(self, endpoint: str) -> Iterator[None]:
+        """Name the member whose snapshot fails in this context, and make the next attempt ask another one."""
+        try:
+            yield
+        except (BackupError, CorruptionError, RequestError) as error:
+            self._blamed = [*(one for one in self._blamed if one != endpoint), endpoint]
+            why = str(error).replace(str(self._path), "its snapshot")
+            raise BackupError(f"cannot get a snapshot from {endpoint}: {why}") from None
 
     def _upload(self, span: Span, base: Base) -> None:
         def upload(number: int) -> bool:
@@ -212,7 +226,7 @@ class BaseKeeper:
         os.truncate(self._path, read_export(self._path, skip_hash_check=True).data_bytes)
         seal = read_seal(self._path)
         if seal.cluster_id != span.timeline.cluster_id or seal.meta.index < index_min:
-            raise BackupError("the snapshot is from another cluster, or from a member that is behind")
+            raise BackupError("it is from another cluster, or the member is behind")
         return seal.meta.index
 
     def _next_contact(self, span: Span, base: Base) -> Contact:

@@ -33,6 +33,8 @@ _HEAD_BYTES: Final = 16
 _SALT_BYTES: Final = 32
 _DIGEST_BYTES: Final = 32
 _NONCE: Final = bytes(12)
+_SAMPLES: Final = 8
+_SAMPLE_BYTES: Final = 8 << 10
 _KEY_FILE_BYTES_MAX: Final = 1 << 16
 
 
@@ -48,10 +50,10 @@ def read_keys(path: Path) -> tuple[bytes, ...]:
     return tuple(bytes.fromhex(word.decode()) for word in words)
 
 
-def wrap(name: str, content: bytes, keys: Sequence[bytes] = ()) -> bytes:
+def wrap(name: str, content: bytes, keys: Sequence[bytes] = (), *, compresses: bool = True) -> bytes:
     """Return the object with this name and content. It is encrypted with the first key, if there is one."""
     head = _MAGIC + bytes([FORMAT]) + (_id_of(keys[0]) if keys else _NO_KEY)
-    body = zlib.compress(content, 1)
+    body = zlib.compress(content, 1 if compresses and _shrinks(content) else 0)
     if keys:
         salt = secrets.token_bytes(_SALT_BYTES)
         body = salt + _cipher(keys[0], salt).encrypt(_NONCE, body, head + name.encode())
@@ -84,6 +86,14 @@ def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
         return zlib.decompress(body)
     except (InvalidTag, zlib.error):
         raise Damage(f"the object {name} was altered") from None
+
+
+def _shrinks(content: bytes) -> bool:
+    """Return whether compression is worth its time, judged by samples. zlib is slowest for data that does not shrink."""
+    if len(content) <= _SAMPLES * _SAMPLE_BYTES:
+        return True
+    sample = b"".join(content[at : at + _SAMPLE_BYTES] for at in range(0, len(content), len(content) // _SAMPLES))
+    return len(zlib.compress(sample, 1)) < 0.9 * len(sample)
 
 
 def _id_of(key: bytes) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -11,6 +12,7 @@ from raftkv.errors import Code, PermissionDenied, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Timeline
+from raftkv.server.services.backup import RESPONSE_BYTES_MAX
 
 TIMEOUT_MIN_S: Final = 1.0
 """A member keeps only a few seconds of a busy log, so a member that hangs must be left early."""
@@ -39,6 +41,7 @@ class Source:
         self._caller = caller
         self._timeout_s = TIMEOUT_MIN_S
         self._gap_rounds = 0
+        self._bytes_max = RESPONSE_BYTES_MAX
         self.endpoint = caller.endpoints[0]
 
     def present(self) -> Timeline:
@@ -65,11 +68,11 @@ class Source:
         at = endpoints.index(self.endpoint)
         failures, is_compacted = [], False
         for endpoint in (*endpoints[at:], *endpoints[:at]):
+            request, began = ReadRequest(after=after.index, bytes_max=self._bytes_max), time.monotonic()
             try:
-                found: ReadResponse = ask(
-                    self._caller, endpoint, paths.BACKUP_READ, ReadRequest(after=after.index), self._timeout_s
-                )
+                found: ReadResponse = ask(self._caller, endpoint, paths.BACKUP_READ, request, self._timeout_s)
             except RequestError as error:
+                self._bytes_max = 0
                 failures.append(f"{endpoint}: {_reason_of(error)}")
                 continue
             if why := _why_other(found, timeline, after, revision):
@@ -81,6 +84,7 @@ class Source:
             if not found.is_compacted:
                 self.endpoint, self._timeout_s = endpoint, max(TIMEOUT_MIN_S, 0.95 * self._timeout_s)
                 self._gap_rounds = 0
+                self._adapt(sum(map(len, found.entries)), time.monotonic() - began)
                 return found
             is_compacted = True
         self._gap_rounds += is_compacted
@@ -88,6 +92,13 @@ class Source:
             raise Gap(f"the members no longer had the entry {after.index + 1}")
         self._timeout_s = min(2 * self._timeout_s, TIMEOUT_MAX_S)
         raise BackupError(f"cannot read the cluster's log: {'; '.join(failures)}")
+
+    def _adapt(self, size: int, took_s: float) -> None:
+        """Ask for more after a quick response. Each read waits for the writes before it, so a busy member writes
+        several MB per read. A slow link, however, must carry a response within the timeout.
+        """
+        if took_s < self._timeout_s / 2:
+            self._bytes_max = max(self._bytes_max, min(2 * size, RESPONSE_BYTES_MAX))
 
 
 def ask(caller: Caller, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:

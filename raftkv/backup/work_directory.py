@@ -44,7 +44,9 @@ class WorkDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
         self.standby = self.path / "standby"
-        self.files = Archive(Directory(self.path))
+        self.files = Archive(
+            Directory(self.path), compresses=False
+        )  # The thread that reads the log has no time for it.
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if foreign := sorted(set(os.listdir(self.path)) - _OURS - {"lost+found"}):
             raise ConfigError(f"{path} holds {foreign[0]}; allowed: a work directory of a backup, or an empty one")

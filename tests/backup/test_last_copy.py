@@ -18,10 +18,10 @@ from raftkv.backup.replay import LATEST, restored
 from raftkv.backup.restore import EPOCH, Fencing
 from raftkv.backup.shipping import Shipper
 from raftkv.backup.standby import Standby, StandbyKeeper, note_on
-from raftkv.backup.work_directory import WorkDirectory
+from raftkv.backup.work_directory import Spool, WorkDirectory
 from raftkv.errors import Unavailable
 from raftkv.net.caller import Caller
-from raftkv.pb.backup_pb2 import Position, ReadResponse, Stamp, Status, Timeline
+from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Status, Timeline
 from tests.backup.make_archive import KEY
 from tests.backup.world import Result, caller_at, keys_at, raftkv
 
@@ -179,6 +179,14 @@ def test_a_failing_base_is_not_downloaded_again_at_once(
             keeper.step()
 
     assert len(calls) == downloads
+
+
+def test_the_spool_is_not_compressed(tmp_path):
+    work = WorkDirectory(tmp_path)
+
+    Spool(work, 1 << 20).add(Segment(entries=[bytes(10_000)]))
+
+    assert next((tmp_path / "spool").iterdir()).stat().st_size > 10_000
 
 
 def test_a_gap_is_accepted_only_after_a_silent_member_was_asked_again(

@@ -9,16 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backup import shipping, verifying
+from raftkv.backup import bases, shipping, verifying
 from raftkv.backup.archive import Archive, base_name, no_progress, segment_name
 from raftkv.backup.errors import BackupError
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
 from raftkv.backup.source import Gap, Source
+from raftkv.errors import CorruptionError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Timeline
+from raftkv.state.machine.restoring import snapshot_status
 from tests.backup.world import EVERYTHING, at, backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
 from tests.needs import needs
 from tests.server.tie_breakers.test_minio import minio  # noqa: F401 - a fixture
@@ -127,7 +129,7 @@ def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive:
         keys_at(archive, tmp_path / "state", Target(revision=before + 2))
 
 
-def test_a_gap_during_the_upload_of_the_first_base_does_not_discard_it(
+def test_a_gap_during_the_upload_of_the_first_base_neither_discards_it_nor_delays_the_next(
     caller: Caller, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def put_and_cause_a_gap(name: str, data: bytes, *, replaces: bool = False) -> bool:
@@ -147,9 +149,10 @@ def test_a_gap_during_the_upload_of_the_first_base_does_not_discard_it(
     store = archive.place.put
     monkeypatch.setattr(archive.place, "put", put_and_cause_a_gap)
     monkeypatch.setattr(Source, "read", read_up_to_the_gap)
+    monkeypatch.setattr(bases, "RETRY_MIN_S", 3600.0)
 
     with backing_up(archive, caller.endpoints, tmp_path / "work"):
-        wait_for(lambda: (tmp_path / "archive" / base_name(1, 1)).exists())
+        wait_for(lambda: (tmp_path / "archive" / base_name(2, 1)).exists())
 
     now = caller.call(paths.RANGE, EVERYTHING)
     assert keys_at(archive, tmp_path / "state", timeline=1).kvs == now.kvs
@@ -269,3 +272,36 @@ def test_an_encrypted_archive_in_minio_is_restored_and_verified(caller: Caller, 
     archive.place.delete(last := segment_name(1, board.span.segment_count))
     assert f"the object {last} is missing" in faults_of(archive)
     archive.close()
+
+
+def test_one_read_returns_several_large_entries(caller):
+    source = Source(caller)
+    timeline = source.present()
+    for _ in range(3):
+        revision = put(caller, "large", "x" * (1 << 20))
+    caller.call(paths.DELETE_RANGE, key=b"large")
+
+    assert len(source.read(timeline, timeline.start, revision).entries) >= 3
+
+
+@pytest.mark.long
+def test_a_damaged_snapshot_names_its_member_and_the_next_one_is_asked(caller, archive, tmp_path, monkeypatch, caplog):
+    def check(path):
+        if len(asked) == 1:
+            raise CorruptionError(f"{path} is damaged")
+        return snapshot_status(path)
+
+    def note_endpoint(self, endpoint, path):
+        asked.append(endpoint)
+        return stream(self, endpoint, path)
+
+    asked, stream, address = [], Caller.stream, caller.endpoints[0].removeprefix("http://")
+    monkeypatch.setattr(bases, "RETRY_FACTOR", 0)
+    monkeypatch.setattr(bases, "snapshot_status", check)
+    monkeypatch.setattr(Caller, "stream", note_endpoint)
+
+    with backing_up(archive, [address, f"http://{address}"], tmp_path / "work") as board:
+        wait_restored(board)
+
+    assert asked == [address, f"http://{address}"]
+    assert f"cannot get a snapshot from {address}: its snapshot is damaged" in caplog.text

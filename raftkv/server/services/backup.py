@@ -20,9 +20,12 @@ from raftkv.server.calls.responses import header
 from raftkv.state.machine import StateMachine
 from raftkv.wire import encode_entry_parts
 
-RESPONSE_BYTES: Final = 1 << 20
+RESPONSE_BYTES_MIN: Final = 1 << 20
+RESPONSE_BYTES_MAX: Final = 16 << 20
 RESPONSE_ENTRIES_MAX: Final = 2_000
-"""A response ends with the entry that reaches one of these limits. Building it blocks the event loop for a few ms."""
+"""A response ends with the entry that reaches one of these limits. Building it blocks the event loop for about a
+millisecond per MB.
+"""
 STATUS_BYTES_MAX: Final = 16 << 10
 
 
@@ -55,7 +58,8 @@ class BackupService:
         response.is_compacted = last < min(index, raft.first_index - 1)
         if not response.is_compacted:
             size, limit = 0, min(index, last + RESPONSE_ENTRIES_MAX)
-            while last < limit and size < RESPONSE_BYTES:
+            bytes_max = min(max(request.bytes_max, RESPONSE_BYTES_MIN), RESPONSE_BYTES_MAX)
+            while last < limit and size < bytes_max:
                 last += 1
                 entry = raft.entry(last)
                 response.entries.append(b"".join(encode_entry_parts(entry)))
