@@ -73,8 +73,7 @@ def find_loss(
 ) -> Loss:
     """Compare the data of stopped members with the archive, without changing either.
 
-    `after_revision` is the revision that was restored; 0 stands for that of the take-over, or else for the end of the
-    archive. `scratch` is an empty directory with room for three copies of the database. The empty stack `opened`
+    `after_revision` is the revision that was restored; 0 stands for that of the take-over. `scratch` is an empty directory with room for three copies of the database. The empty stack `opened`
     receives what must stay open while the writes are read.
 
     Raises:
@@ -92,37 +91,46 @@ def find_loss(
         and span.timeline.cluster_id == old.records.cluster_id
         and (span.timeline.founder == founder or not (span.timeline.founder and founder))
     ]
-    if not own:
+    if not own and not any(span.timeline.founder == founder for span in spans if founder):
         raise BackupError(f"{archive} has no backup of the cluster {old.records.cluster_id:x}, whose disks these are")
     forks = [span.timeline for span in spans if span.timeline.parent in {one.number for one in own}]
     if after_revision:
         target = Target(revision=after_revision)
-        span = next((one for one in reversed(own) if target.allows(one.bases[0].stamp)), own[0])
+        span = next((one for one in reversed(own) if target.allows(one.bases[0].stamp)), None)
     elif forks:
         target, after_revision = Target(index=forks[-1].start.index), forks[-1].parent_revision
         span = next(one for one in own if one.number == forks[-1].parent)
-    else:
-        target, span = Target(), own[-1]
-    # A take-over also uses the spool, so it can reach further than the archive.
-    is_beyond = target.index > span.end.index or target.revision > span.last_revision
-    replay = opened.enter_context(restored(archive, span, Target() if is_beyond else target, scratch / "new", progress))
-    after_revision = after_revision or replay.machine.revision
+    else:  # The old site might have written to the archive after the restore.
+        raise BackupError(
+            f"{archive} shows no take-over from these disks; pass the revision that was restored as --after-revision"
+        )
     warnings = [f"a take-over might be unknown, because {one}" for one in found if not isinstance(one, Span)]
     if old.revision < after_revision:
         warnings.append(f"these disks end at revision {old.revision}, so they are not the last state of the cluster")
-    if replay.machine.revision < after_revision:
-        warnings.append(
-            f"the archive ends at revision {replay.machine.revision}, so users, and deletions in a compacted history, "
-            "are compared with that state"
-        )
     if 2 * len(disk.member_ids & old.membership.voters) <= len(old.membership.voters):
         warnings.append(f"the list is complete only with the disks of most of the {len(old.membership.voters)} voters")
+    new = None
+    if span is None:
+        warnings.append(
+            f"the archive no longer has revision {after_revision}, so users, and deletions in a compacted history, are "
+            "not listed"
+        )
+    else:
+        # A take-over also uses the spool, so it can reach further than the archive.
+        is_beyond = target.index > span.end.index or target.revision > span.last_revision
+        replay = restored(archive, span, Target() if is_beyond else target, scratch / "new", progress)
+        new = opened.enter_context(replay).machine
+        if new.revision < after_revision:
+            warnings.append(
+                f"the archive ends at revision {new.revision}, so users, and deletions in a compacted history, are "
+                "compared with that state"
+            )
     if old.compact_revision > after_revision:
         warnings.append("the history is compacted, so only the last change of each key is listed")
-        writes = _differences(old, replay.machine, after_revision, disk.certain_revision)
+        writes = _differences(old, new, after_revision, disk.certain_revision)
     else:
         writes = _changes(old, after_revision, disk.certain_revision)
-    users = _user_differences(old.records.users, replay.machine.records.users)
+    users = [] if new is None else _user_differences(old.records.users, new.records.users)
     return Loss(after_revision=after_revision, writes=writes, users=users, warnings=warnings)
 
 
@@ -170,9 +178,9 @@ def _changes(old: StateMachine, after_revision: int, certain_revision: int) -> I
 
 
 def _differences(
-    old: StateMachine, new: StateMachine, after_revision: int, certain_revision: int
+    old: StateMachine, new: StateMachine | None, after_revision: int, certain_revision: int
 ) -> Iterator[LostWrite]:
-    for before, after in pairs_of(keys_in(_reader(new), b"", 0), keys_in(_reader(old), b"", 0)):
+    for before, after in pairs_of(() if new is None else keys_in(_reader(new), b"", 0), keys_in(_reader(old), b"", 0)):
         if after is not None and after.mod_revision > after_revision:
             yield LostWrite(after, after.mod_revision <= certain_revision)
         elif after is None and before is not None:

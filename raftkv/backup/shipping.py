@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from raftkv.backup import retention
@@ -21,7 +22,7 @@ from raftkv.backup.source import Gap, OtherHistory, Source, differ
 from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future, shown
 from raftkv.backup.work_directory import Spool, WorkDirectory
 from raftkv.pb import peer_pb2
-from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Timeline
+from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Status, Timeline
 from raftkv.server.services.backup import entry_checksum
 
 TASK: Final = "shipping"
@@ -54,6 +55,8 @@ class Shipper:
             BackupError, RequestError: the archive or the cluster cannot be used now.
         """
         self._board.contact = None
+        if not self._wait_for_archive():
+            return
         span = self._board.span = self._open()
         log.info("writing timeline %d of %s, after revision %d", span.number, self._archive, span.stamp.revision)
         self._board.set_problem(TASK, "")
@@ -81,10 +84,33 @@ class Shipper:
                     if self._board.stopping.wait(RETRY_S):
                         return
 
+    def _wait_for_archive(self) -> bool:
+        """While the archive cannot be used, continue the spool of an earlier run. Returns False if the process stops."""
+        with ExitStack() as receiving:
+            is_receiving = False
+            while True:
+                try:
+                    self._archive.place.prepare()
+                    self._work.check_archive(self._archive)
+                except BackupError as error:
+                    if not is_receiving:
+                        if (end := self._end_of_spool()) is None:
+                            raise
+                        is_receiving = bool(receiving.enter_context(self._receiving(end)))
+                    self._board.set_problem(TASK, str(error))
+                    if self._board.stopping.wait(RETRY_S):
+                        return False
+                else:
+                    return True
+
+    def _end_of_spool(self) -> Span | None:
+        note, last = self._work.note(), deque(self._work.spooled(), maxlen=1)
+        if note is None or not last or last[0].timeline_id != note.timeline.id:
+            return None
+        return Span(timeline=note.timeline, end=last[0].end, stamp=last[0].stamps[-1], status=Status())
+
     def _open(self) -> Span:
         """Return the timeline that the cluster continues. A new one is begun in an empty archive, and after a gap."""
-        self._archive.place.prepare()
-        self._work.check_archive(self._archive)
         numbers = self._archive.timeline_numbers()
         if not numbers:
             present = self._source.present()

@@ -11,11 +11,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.backup.archive import Archive
+from raftkv.backup.archive import Archive, expired_name
+from raftkv.backup.work_directory import WorkDirectory
 from raftkv.cli.backup import reverting
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
+from raftkv.pb.backup_pb2 import Timeline
 from raftkv.pb.key_ranges import prefix_end
 from raftkv.state.machine import StateMachine
 from raftkv.storage import DataDir
@@ -149,6 +151,20 @@ def test_a_take_over_without_the_archive_has_the_writes_in_the_spool(
     assert json.loads(result.out)["restored_revision"] == revision, result
 
 
+def test_a_process_that_starts_while_the_archive_is_down_continues_the_spool(caller, archive, tmp_path):
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board, put(caller, "shipped"))
+        wait_restored(board, put(caller, "shipped"))
+    (tmp_path / "archive").rename(tmp_path / "unmounted")
+    (tmp_path / "archive").symlink_to("nowhere")
+
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        revision, work = put(caller, "spooled"), WorkDirectory(tmp_path / "work")
+        wait_for(lambda: any(segment.stamps[-1].revision == revision for segment in work.spooled()))
+        (tmp_path / "unmounted").rename(tmp_path / "nowhere")
+        wait_restored(board, revision)
+
+
 def test_a_take_over_is_repeated_after_a_failure(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board, revision := put(caller, "k" * 1000))
@@ -164,18 +180,26 @@ def test_a_take_over_is_repeated_after_a_failure(caller: Caller, archive: Archiv
 
 
 @pytest.mark.long
-def test_lost_counts_only_the_disks_of_voters_as_a_majority(archive: Archive, tmp_path: Path) -> None:
+def test_lost_lists_the_writes_after_the_restored_revision_and_says_what_it_lacks(
+    archive: Archive, tmp_path: Path
+) -> None:
     with LocalCluster.temporary(nodes=1, proxy=False) as cluster, caller_at([cluster.endpoint("n1")]) as caller:
         cluster.up()
         with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
             wait_restored(board)
-        put(caller, "lost")
+        flags = (cluster.data_path("n1"), "--after-revision", put(caller, "lost") - 1)
         cluster.kill("n1")
 
-        of_voter = raftkv("backup", "lost", archive, cluster.data_path("n1"))
+        without_revision = raftkv("backup", "lost", archive, cluster.data_path("n1"))
+        of_voter = raftkv("backup", "lost", archive, *flags)
         with closing(DataDir.open(cluster.data_path("n1"), create=None)) as data_dir:
             data_dir.change_owner(replace(data_dir.identity, member_id=7))
-        of_learner = raftkv("backup", "lost", archive, cluster.data_path("n1"))
+        of_learner = raftkv("backup", "lost", archive, *flags)
+        archive.begin_timeline(Timeline(cluster_id=7, founder=archive.timeline(1).founder), 1)
+        archive.write(expired_name(2, 1), b"")
+        after_expiry = raftkv("backup", "lost", archive, *flags)
 
     assert ('put "lost" "v"' in of_voter.out, "warning" in of_voter.err) == (True, False), of_voter
     assert "complete only with the disks of most of the 1 voters" in of_learner.err
+    assert (without_revision.code, "--after-revision" in without_revision.err) == (1, True)
+    assert ('put "lost" "v"' in after_expiry.out, "no longer has revision" in after_expiry.err) == (True, True)

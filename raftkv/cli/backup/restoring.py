@@ -269,7 +269,7 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
 @click.option(
     "--after-revision",
     type=Integer(minimum=1, what="a revision"),
-    help="The revision that was restored.  [default: that of the take-over, or else the last one in the archive]",
+    help="The revision that was restored.  [default: that of the take-over]",
 )
 @key_file_option
 def lost(settings: Settings, arguments: tuple[str, ...], after_revision: int | None, key_file: str) -> None:
