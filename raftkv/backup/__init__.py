@@ -15,10 +15,11 @@ without an election: the loser of a name reads that object, and continues after 
 `process.py` runs the parts on threads, so that shipping never waits for the replay. `archive.py` names and reads the
 objects, `envelope.py` compresses and encrypts them, and `places.py` stores them. `health.py` judges what can be restored,
 `verifying.py` checks old objects, and
-`retention.py` deletes expired ones. `plan.py` decides what a restore replays, with
+`retention.py` deletes expired ones.
+`merging.py` copies small segments into *packs*. `plan.py` decides what a restore replays, with
 `moments.py` for a time of day. `replay.py` is the only code that applies segments. `ownership.py`
 decides whether an archive or a standby may pass to another cluster.
 
-Not implemented: merging of segments, and a take-over without a person. No process can tell a burnt site from one that
+Not implemented: a take-over without a person. No process can tell a burnt site from one that
 is only cut off.
 """

@@ -2,6 +2,7 @@
 
     timelines/000002                         Timeline
     000002/log/00000001/2345                 Segment number 12,345
+    000002/packs/00000061                    Pack, with the segments 12,201 to 12,400
     000002/bases/00000007                    Base
     000002/parts/00000007-RANDOM/000000      a part of its snapshot
     000002/status                            Status, which is replaced
@@ -28,10 +29,10 @@ from typing import Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from raftkv.backup.envelope import read_keys, unwrap, wrap
-from raftkv.backup.errors import BackupError, Damage, MissingKey, Undecryptable, Unreadable
+from raftkv.backup.errors import BackupError, Damage, Missing, MissingKey, Undecryptable, Unreadable
 from raftkv.backup.places import Place, place_at
 from raftkv.daemon_call import DaemonCall
-from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Status, Timeline
+from raftkv.pb.backup_pb2 import Base, Pack, Position, Segment, Stamp, Status, Timeline
 
 M = TypeVar("M", bound=Message)
 K = TypeVar("K")
@@ -42,6 +43,8 @@ Progress = Callable[[str, int, int], None]
 
 RETENTION: Final = "retention"
 PARALLEL: Final = 8
+PACK_SEGMENTS: Final = 200
+"""Part of the format: a reader finds the pack of a segment without a list."""
 TICK_S: Final = 0.1
 DAMAGED_TAIL_MAX: Final = 100
 """Number of segments at the end of a timeline among which the last readable one is searched."""
@@ -57,6 +60,18 @@ def timeline_name(number: int) -> str:
 
 def segment_name(timeline: int, number: int) -> str:
     return f"{timeline:06d}/log/{number // 10_000:08d}/{number % 10_000:04d}"
+
+
+def pack_name(timeline: int, number: int) -> str:
+    return f"{timeline:06d}/packs/{number:08d}"
+
+
+def pack_of(segment: int) -> int:
+    return (segment - 1) // PACK_SEGMENTS
+
+
+def segments_in(pack: int) -> range:
+    return range(pack * PACK_SEGMENTS + 1, (pack + 1) * PACK_SEGMENTS + 1)
 
 
 def base_name(timeline: int, number: int) -> str:
@@ -153,7 +168,7 @@ class Archive:
     def content(self, name: str) -> bytes:
         data = self.place.get(name)
         if data is None:
-            raise Damage(f"the object {name} is missing")
+            raise Missing(f"the object {name} is missing")
         try:
             return unwrap(name, data, self._keys)
         except MissingKey as error:
@@ -212,16 +227,55 @@ class Archive:
         return False
 
     def segment(self, timeline: Timeline, number: int) -> Segment:
-        return self.read(segment_name(timeline.number, number), Segment, timeline)
+        """Return a segment from its own object, or else from its pack."""
+        try:
+            return self.read(segment_name(timeline.number, number), Segment, timeline)
+        except Damage:
+            if (pack := self.pack(timeline, pack_of(number))) is None:
+                raise
+        return pack.segments[(number - 1) % PACK_SEGMENTS]
+
+    def pack(self, timeline: Timeline, number: int) -> Pack | None:
+        """Return a pack; None if its segments were not merged."""
+        try:
+            return self.read(pack_name(timeline.number, number), Pack, timeline)
+        except Missing:
+            return None
 
     def segments(self, timeline: Timeline, numbers: range, progress: Progress, what: str) -> Iterator[Segment | Damage]:
-        """Yield each of these segments, or why it cannot be read."""
-        return in_parallel(partial(self.segment, timeline), numbers, progress, what)
+        """Yield each of these segments, or why it cannot be read. Packs are preferred, except for a few segments."""
+        if len(numbers) <= PARALLEL:
+            yield from in_parallel(partial(self.segment, timeline), numbers, progress, what)
+            return
+        packs, done = range(pack_of(numbers[0]), pack_of(numbers[-1]) + 1), 0
+
+        def tick(*_steps: object) -> None:
+            progress(what, done, len(numbers))
+
+        for number, pack in zip(packs, in_parallel(partial(self.pack, timeline), packs, tick), strict=True):
+            wanted = [one for one in segments_in(number) if one in numbers]
+            found: Iterator[Segment | Damage]
+            if isinstance(pack, Pack):
+                found = iter([pack.segments[(one - 1) % PACK_SEGMENTS] for one in wanted])
+            else:
+                found = in_parallel(partial(self.segment, timeline), wanted, tick)
+            for segment in found:
+                done += 1
+                yield segment
+
+    def listed_segments(self, timeline: int, *, after: int) -> Iterator[int]:
+        """Yield the numbers of the later segments that have an object of their own, in ascending order."""
+        return self._numbers(f"{timeline:06d}/log", after=segment_name(timeline, after))
+
+    def listed_packs(self, timeline: int) -> set[int]:
+        return set(self._numbers(f"{timeline:06d}/packs"))
 
     def first_unlisted(self, timeline: int, numbers: range) -> int | None:
         """Return the first of these segments that does not exist, without reading any; None if all exist."""
-        listed = set(self._numbers(f"{timeline:06d}/log", after=segment_name(timeline, numbers.start - 1)))
-        return next((number for number in numbers if number not in listed), None)
+        listed = set(self.listed_segments(timeline, after=numbers.start - 1))
+        missing = [number for number in numbers if number not in listed]
+        packs = self.listed_packs(timeline) if missing else set()
+        return next((number for number in missing if pack_of(number) not in packs), None)
 
     def base(self, timeline: Timeline, number: int) -> Base:
         return self.read(base_name(timeline.number, number), Base, timeline)
@@ -265,7 +319,7 @@ class Archive:
         bases = tuple(base for base in found if isinstance(base, Base))
         damage += [str(error) for error in found if isinstance(error, Damage)]
         known = max(status.segment, bases[-1].segment - 1 if bases else 0)
-        count = max(self._numbers(f"{number:06d}/log", after=segment_name(number, known)), default=known)
+        count = max(self.listed_segments(number, after=known), default=known)
         span = Span(timeline=timeline, end=timeline.start, stamp=timeline.stamp, status=status)
         oldest = max(1, bases[0].segment - 1 if bases else 1, count - DAMAGED_TAIL_MAX)
         for last in range(count, oldest - 1, -1):

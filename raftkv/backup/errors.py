@@ -13,6 +13,10 @@ class Damage(BackupError):
     """An object of the archive is missing, altered or unreadable. This stops only the work that needs the object."""
 
 
+class Missing(Damage):
+    """An object does not exist."""
+
+
 class Unreadable(Damage):
     """An object exists, but cannot be read, for example because of its permissions or its storage class."""
 

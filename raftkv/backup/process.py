@@ -17,6 +17,7 @@ from raftkv.backup.bases import BaseKeeper
 from raftkv.backup.board import Board, Options, log
 from raftkv.backup.errors import BackupError
 from raftkv.backup.health import Inspector
+from raftkv.backup.merging import Merger
 from raftkv.backup.retention import RetentionKeeper
 from raftkv.backup.source import Source, ask
 from raftkv.backup.standby import StandbyKeeper
@@ -82,6 +83,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
             "bases": (bases.step, PAUSE_S, 60.0),
             "verifying": (Verifier(archive, board, options).step, 5 * PAUSE_S, 600.0),
             "inspecting": (Inspector(archive, board).step, PAUSE_S, 60.0),
+            "merging": (Merger(archive, board, options).step, 5 * PAUSE_S, 60.0),
             "retention": (RetentionKeeper(archive, board, options).step, PAUSE_S, 60.0),
             "status": (status.step, PAUSE_S, STATUS_S),
         }

@@ -23,6 +23,8 @@ from raftkv.backup.archive import (
     base_name,
     expired_name,
     in_parallel,
+    pack_name,
+    pack_of,
     segment_name,
     timeline_name,
 )
@@ -119,6 +121,17 @@ class RetentionKeeper:
         return Retention(keep_s=keep_s, shorter_s=shorter_s, proposed_at=proposed_at)
 
 
+def deletes(archive: Archive, options: Options) -> bool:
+    """Return whether anything may be deleted. Otherwise, the process might lack the permission."""
+    return _keep_s(archive, options) < math.inf
+
+
+def _keep_s(archive: Archive, options: Options) -> float:
+    stored = stored_in(archive)
+    own_s = 0.0 if options.keep_s is None else _length_s(options.keep_s)  # It might not be stored yet.
+    return max(own_s, _length_s(stored.keep_s if stored else 0.0))
+
+
 def proven_age_s(bases: Sequence[Base], keep_s: float) -> float:
     """Return a time that has passed between the first and the last of these bases, even if a clock has jumped.
 
@@ -155,9 +168,7 @@ def expire(
     `damaged` has the numbers of the timeline and of the last base that depend on a damaged object. Nothing is deleted
     unless everything that stays is intact.
     """
-    stored = stored_in(archive)
-    own_s = 0.0 if options.keep_s is None else _length_s(options.keep_s)  # It might not be stored yet.
-    keep_s = max(own_s, _length_s(stored.keep_s if stored else 0.0))
+    keep_s = _keep_s(archive, options)
     needed = first_needed([span for span in spans if isinstance(span, Span)], keep_s, time.time())
     if needed is None:
         return
@@ -178,11 +189,13 @@ def _expired_names(archive: Archive, span: Span, base: Base) -> Iterator[str]:
         yield from archive.place.names(f"{number:06d}")
     # The segment before the base stays, because it might be the end of the timeline. The verification expects the
     # whole log of a timeline that still has its first base.
+    first_segment = max(1, base.segment - 1) if base.number > 1 else 1
     limits = {
         "timelines": timeline_name(span.number),
         f"{span.number:06d}/bases": base_name(span.number, base.number),
         f"{span.number:06d}/parts": f"{span.number:06d}/parts/{base.number:08d}",
-        f"{span.number:06d}/log": segment_name(span.number, base.segment - 1 if base.number > 1 else 1),
+        f"{span.number:06d}/log": segment_name(span.number, first_segment),
+        f"{span.number:06d}/packs": pack_name(span.number, pack_of(first_segment)),
         "expired": expired_name(span.number, base.number),
     }
     for folder, limit in limits.items():

@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from raftkv.backup import retention
-from raftkv.backup.archive import Archive, Span, copy_of, segment_name, timeline_name
+from raftkv.backup.archive import Archive, Span, copy_of, pack_name, pack_of, segment_name, timeline_name
 from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage, Unreadable
 from raftkv.backup.moments import IDLE_S, has_set_back
@@ -37,6 +37,10 @@ LOOK_S: Final = 10.0
 RETRY_S: Final = 1.0
 
 
+class Outdated(Exception):
+    """The archive has changed, so that the timeline must be opened again."""
+
+
 class Shipper:
     """Keeps the latest timeline of the archive up to date. It owns `board.span`, `contact` and `gapped`."""
 
@@ -47,6 +51,7 @@ class Shipper:
         self._board = board
         self._options = options
         self._spool = Spool(work, options.buffer_bytes)
+        self._looked_at = -math.inf
 
     def run(self) -> None:
         """Ship segments until the process stops, or until the timeline cannot be continued.
@@ -57,32 +62,55 @@ class Shipper:
         self._board.contact = None
         if not self._wait_for_archive():
             return
-        span = self._board.span = self._open()
-        log.info("writing timeline %d of %s, after revision %d", span.number, self._archive, span.stamp.revision)
-        self._board.set_problem(TASK, "")
-        looked_at = time.monotonic()
-        with self._receiving(span) as (receiver, thread):
+        with self._receiving(self.open()) as (receiver, thread):
             while True:
                 is_last = not thread.is_alive()
                 try:
-                    if time.monotonic() - looked_at > LOOK_S:
-                        if self._archive.timeline(span.number).id != span.timeline.id:
-                            return
-                        if self._archive.has(timeline_name(span.number + 1)):
-                            receiver.is_wanted = False  # The spool is still shipped, because it might fill a gap.
-                        looked_at = time.monotonic()
-                    if (segment := self._spool.first(0 if is_last else READ_PAUSE_MAX_S)) is not None:
-                        span = self._board.span = self.ship(span, segment)
-                        self._spool.mark_shipped()
-                    elif is_last:
+                    if not self.step(receiver, wait_s=0 if is_last else READ_PAUSE_MAX_S) and is_last:
                         return
                     self._board.set_problem(TASK, "")
+                except Outdated:
+                    return
                 except (Damage, OtherHistory):
                     raise
                 except BackupError as error:  # The receiver continues meanwhile.
                     self._board.set_problem(TASK, str(error))
                     if self._board.stopping.wait(RETRY_S):
                         return
+
+    def open(self) -> Span:
+        """Find or begin the timeline that the cluster continues. Raises like `run`."""
+        span = self._board.span = self._open()
+        log.info("writing timeline %d of %s, after revision %d", span.number, self._archive, span.stamp.revision)
+        self._board.set_problem(TASK, "")
+        self._looked_at = time.monotonic()
+        return span
+
+    def receiver_after(self, span: Span) -> Receiver:
+        self._spool = Spool(self._work, self._options.buffer_bytes)
+        return Receiver(self._source, self._work, self._spool, self._board, span, self._options.interval_s)
+
+    def step(self, receiver: Receiver, *, wait_s: float) -> bool:
+        """Ship the next segment of the spool. Returns False if none arrives in time.
+
+        Raises:
+            Outdated, BackupError
+        """
+        archive, span = self._archive, self._board.span
+        assert span is not None, "the shipper is not open"
+        if time.monotonic() - self._looked_at > LOOK_S:
+            # After a long pause, the next name might be free only because another process has deleted the segment.
+            is_overtaken = archive.has(pack_name(span.number, pack_of(span.segment_count + 1)))
+            if is_overtaken or archive.timeline(span.number).id != span.timeline.id:
+                raise Outdated
+            if archive.has(timeline_name(span.number + 1)):
+                receiver.is_wanted = False  # The spool is still shipped, because it might fill a gap.
+            self._looked_at = time.monotonic()
+        if (segment := self._spool.first(wait_s)) is None:
+            return False
+        self._board.span = self.ship(span, segment)
+        self._spool.mark_shipped()
+        return True
 
     def _wait_for_archive(self) -> bool:
         """While the archive cannot be used, continue the spool of an earlier run. Returns False if the process stops."""
@@ -166,8 +194,7 @@ class Shipper:
 
     @contextmanager
     def _receiving(self, span: Span) -> Iterator[tuple[Receiver, threading.Thread]]:
-        self._spool = Spool(self._work, self._options.buffer_bytes)
-        receiver = Receiver(self._source, self._work, self._spool, self._board, span, self._options.interval_s)
+        receiver = self.receiver_after(span)
         thread = self._board.start("receiving", receiver.run)
         try:
             yield receiver, thread
@@ -234,7 +261,7 @@ class Receiver:
         while True:
             is_last, began = self._board.stopping.is_set() or not self.is_wanted, time.monotonic()
             try:
-                is_busy = self._step(is_last, early_s=pause_s / 2)
+                is_busy = self.step(is_last, early_s=pause_s / 2)
             except (Gap, OtherHistory):
                 return  # The shipper decides what follows, because another process might have shipped further.
             except BackupError as error:
@@ -249,7 +276,7 @@ class Receiver:
                 return
             self._board.stopping.wait(0 if is_busy else began + pause_s - time.monotonic())
 
-    def _step(self, is_last: bool, *, early_s: float) -> bool:
+    def step(self, is_last: bool, *, early_s: float) -> bool:
         """Read once, and cut a segment if that is due. Returns whether the next read should follow at once."""
         if self._spool.is_full or self._bytes >= 2 * SEGMENT_BYTES:
             self._cut()

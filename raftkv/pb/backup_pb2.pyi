@@ -105,6 +105,14 @@ class Segment(_message.Message):
     entries: _containers.RepeatedScalarFieldContainer[bytes]
     def __init__(self, timeline_id: _Optional[int] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., stamps: _Optional[_Iterable[_Union[Stamp, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., set_back_in: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
+class Pack(_message.Message):
+    __slots__ = ("timeline_id", "segments")
+    TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
+    SEGMENTS_FIELD_NUMBER: _ClassVar[int]
+    timeline_id: int
+    segments: _containers.RepeatedCompositeFieldContainer[Segment]
+    def __init__(self, timeline_id: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[Segment, _Mapping]]] = ...) -> None: ...
+
 class Base(_message.Message):
     __slots__ = ("timeline_id", "number", "id", "parts", "size_bytes", "stamp", "segment", "log_bytes", "cluster_version", "timeline", "boot", "uptime_s")
     TIMELINE_ID_FIELD_NUMBER: _ClassVar[int]
