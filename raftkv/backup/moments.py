@@ -33,11 +33,14 @@ class Crossing:
 
     Attributes:
         damage: names an object that is missing between them.
+        rival: an earlier stamp that is closer to the time, because the clock was set back after it. If the clock has then
+            jumped over the time, the state can be any from there on.
     """
 
     before: Stamp
     after: Stamp | None
     damage: str = ""
+    rival: Stamp | None = None
 
     @property
     def is_narrow(self) -> bool:
@@ -45,6 +48,8 @@ class Crossing:
 
     def answers(self, moment: float) -> bool:
         """Whether the state at `before` is the state at this time."""
+        if self.rival is not None and self.rival.revision != self.before.revision and not self.is_narrow:
+            return False
         if self.after is not None and self.after.revision == self.before.revision and not is_future(self.after.begin):
             return True
         return not self.damage and moment - self.before.begin <= LACK_MAX_S
@@ -88,7 +93,7 @@ def _crossings_in(
 ) -> Iterator[Crossing]:
     base = span.bases[0]
     previous = base.stamp if numbers.start == base.segment else None
-    damage, has_crossed = "", False
+    damage, has_crossed, rival = "", False, span.timeline.stamp
     for segment in archive.segments(span.timeline, numbers, progress, "looking for the time"):
         if isinstance(segment, Damage):
             damage = damage or str(segment)
@@ -98,9 +103,11 @@ def _crossings_in(
                 continue
             if previous is not None and is_set_back(previous, stamp, is_first=not at):
                 has_crossed = False
+                rival = copy_of(previous) if rival.end < previous.end <= moment else rival
             elif previous is not None and previous.end <= moment < stamp.end and not has_crossed:
                 has_crossed = True  # The clocks of two members differ a little, which must not count as a second one.
-                yield Crossing(copy_of(previous), copy_of(stamp), damage)
+                is_closer = is_set_back(rival, previous, is_first=False)
+                yield Crossing(copy_of(previous), copy_of(stamp), damage, rival if is_closer else None)
             previous, damage = stamp, ""
     is_end = numbers.stop > span.segment_count
     if previous is not None and previous.end <= moment and not has_crossed and (is_end or damage):

@@ -91,11 +91,11 @@ def _is_continued(archive: Archive, span: Span, moment: float, deadline: float, 
 
 def _why_unknown(found: Sequence[Crossing], later: Sequence[Span | Damage], moment: float) -> str:
     next_base = next((span.bases[0].stamp for span in later if isinstance(span, Span) and span.bases), None)
-    sides = [stamp for one in found for stamp in (one.before, one.after or next_base) if stamp is not None]
+    sides = [stamp for one in found for stamp in (one.rival, one.before, one.after or next_base) if stamp is not None]
     states: dict[int, str] = {}
     for stamp in sides:
         states.setdefault(stamp.revision, f"revision {stamp.revision} at {shown(stamp.begin)}")
-    if len(found) > 1:
+    if len(found) > 1 or found[0].rival:
         why = "a clock has jumped"
     else:
         why = found[0].damage or (

@@ -75,12 +75,21 @@ def test_a_time_finds_its_state_despite_pauses_and_jumps(ship, stamps, seconds, 
     [
         ([(1, 2), (3 * HOUR, 4)], 2 * HOUR, "has paused.*revision 2 at .*revision 4 at"),
         ([(1, 2), (30, 4)], 20, "has paused.*revision 2 at .*revision 4 at"),
+        ([(1, 2), (-HOUR, 3), (60, 3)], 30, "jumped.*revision 2 at .*revision 3 at"),
         ([(1, 2)], HOUR, "ends earlier.*revision 2 at"),
         ([(1, 2), (1e9, 2)], HOUR, "revision 2 at"),
         ([(1, 2), (2 * HOUR, 2), (5, 3)], HOUR, "jumped.*revision 2 at .*revision 3 at"),
         ([*busy(range(1, 300), 2), *busy(range(100, 900), 301)], 200.5, "jumped.*revision 201 at .*revision 401 at"),
     ],
-    ids=["long pause", "short pause", "after the end", "before an end in the future", "only within a jump", "twice"],
+    ids=[
+        "long pause",
+        "short pause",
+        "while behind",
+        "after the end",
+        "before an end in the future",
+        "only within a jump",
+        "twice",
+    ],
 )
 def test_a_time_whose_state_is_unknown_is_refused_with_the_revisions_around_it(ship, stamps, seconds, text):
     with pytest.raises(UnknownState, match=text):
