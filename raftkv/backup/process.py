@@ -56,7 +56,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
             raise BackupError(f"another backup process uses {work_path}; give each process its own --work-dir")
         shipper = shipping.Shipper(archive, Source(reader), work, board, options)
         bases = BaseKeeper(archive, connect, work.path / "upload.db", board, options)
-        status = _StatusWriter(archive, board)
+        status = StatusWriter(archive, board)
 
         def keep_standby() -> None:
             keeper = StandbyKeeper(archive, work, board)
@@ -133,7 +133,7 @@ def _report(caller: Caller, status: Status) -> None:
             ask(caller, endpoint, paths.BACKUP_REPORT, status, REPORT_TIMEOUT_S)
 
 
-class _StatusWriter:
+class StatusWriter:
     """Writes the status to the archive, for `raftkv backup status`, and so that a missing last object is noticed."""
 
     def __init__(self, archive: Archive, board: Board) -> None:

@@ -1,0 +1,201 @@
+"""Checks the four promises of `docs/backup.md` against a model, during random histories in virtual time."""
+
+from __future__ import annotations
+
+import math
+import shutil
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+
+from raftkv.backup import archive, health, ownership, retention, verifying
+from raftkv.backup.archive import Archive, no_progress
+from raftkv.backup.board import DAY_S, Options
+from raftkv.backup.errors import BackupError
+from raftkv.backup.moments import LACK_MAX_S
+from raftkv.backup.plan import plan_for
+from raftkv.backup.replay import LATEST, Target
+from raftkv.backup.source import Source
+from raftkv.pb.backup_pb2 import Base
+from tests.backup.simulation import Clocks, Cluster, Killed, Link, Process
+from tests.state.machine.support import everything
+
+BASE_EVERY_S = 300.0
+KEEPS = st.sampled_from([None, 2 * BASE_EVERY_S, 0.0])
+SLOTS = st.sampled_from(["first", "second"])
+
+
+class Promises(RuleBasedStateMachine):
+    """The model is the cluster's record of when it has written what, and the shortest retention that was asked for."""
+
+    def __init__(self):
+        super().__init__()
+        self.root = Path(tempfile.mkdtemp(prefix="raftkv-promises-"))
+        self.clocks, self.patch = Clocks(), pytest.MonkeyPatch()
+        self.clocks.install(self.patch)
+        self.patch.setattr(archive, "PACK_SEGMENTS", 4)
+        self.patch.setattr(retention, "NEW_KEEP_S", BASE_EVERY_S)
+        self.patch.setattr("os.fsync", lambda _: None)
+        self.cluster, self.other = (Cluster(self.root / f"cluster-{n}", self.clocks, founder=n) for n in (1, 2))
+        self.shared = SimpleNamespace(objects={}, unreadable=set())
+        self.archive = Archive(Link(self.shared))
+        self.processes, self.stored_at, self.moments = {}, {}, []
+        self.is_damaged = False
+
+    def teardown(self):
+        for process in self.processes.values():
+            process.kill()
+        for cluster in (self.cluster, self.other):
+            cluster.machine.close(commit=False)
+        self.patch.undo()
+        shutil.rmtree(self.root)
+
+    def tick(self, seconds=0.0):
+        self.moments.append(self.clocks.now + seconds * 0.9)
+        self.clocks.now += seconds
+        for slot, process in list(self.processes.items()):
+            try:
+                if not process.is_paused:
+                    process.step()
+            except Killed:
+                self.kill(slot)
+        for name in self.shared.objects:
+            self.stored_at.setdefault(name, self.clocks.now)
+
+    def restored(self, target):
+        """Return the restored revision, after a comparison of its keys; None if the restore fails."""
+        try:
+            with plan_for(self.archive, target, no_progress).restored(self.root / "state", no_progress) as replay:
+                revision = replay.machine.revision
+                assert everything(replay.machine) == everything(self.cluster.machine, revision)
+                assert revision >= self.cluster.revision_at(replay.complete_at - 0.01), "it claims writes that it lacks"
+                return revision
+        except BackupError:
+            return None
+
+    @initialize(keep_s=KEEPS)
+    def begin(self, keep_s):
+        self.keep_s = BASE_EVERY_S if keep_s is None else math.inf
+        self.start("first", keep_s)
+        self.work(2, 60)
+
+    @rule(slot=SLOTS, keep_s=KEEPS)
+    def start(self, slot, keep_s):
+        self.kill(slot)
+        options = Options(keep_s=keep_s, base_every_s=BASE_EVERY_S, verify_every_s=BASE_EVERY_S)
+        self.processes[slot] = Process(self.cluster, self.shared, self.root / slot, options, self.clocks)
+        self.keep_s = min(self.keep_s, keep_s or math.inf)
+        self.tick(1)
+
+    @rule()
+    def start_for_another_cluster(self):
+        self.kill("other")
+        self.processes["other"] = Process(self.other, self.shared, self.root / "other", Options(keep_s=1), self.clocks)
+        self.tick(1)
+
+    @rule(slot=SLOTS)
+    def kill(self, slot):
+        if process := self.processes.pop(slot, None):
+            process.kill()
+
+    @rule(slot=SLOTS)
+    def pause_or_resume(self, slot):
+        if process := self.processes.get(slot):
+            process.is_paused = not process.is_paused
+
+    @rule(slot=SLOTS, countdown=st.integers(0, 12), fate=st.sampled_from(["kill", "refusal", "lost response"]))
+    def fail_a_request(self, slot, countdown, fate):
+        if process := self.processes.get(slot):
+            process.link.countdown, process.link.fate = countdown, fate
+        self.work(3, 110)
+
+    @rule(writes=st.integers(1, 8), pause_s=st.sampled_from([110, 1]))
+    def work(self, writes, pause_s):
+        for _ in range(writes):
+            self.tick(pause_s)
+            self.clocks.now += 0.1
+            self.cluster.write()
+            self.tick(1)
+
+    @rule()
+    def miss_writes(self):
+        """Every process hangs for ten minutes."""
+        self.clocks.now += 300
+        self.cluster.write()
+        self.tick(300)
+
+    @rule()
+    def compact_the_log(self):
+        self.cluster.write()
+        self.cluster.compacted = self.cluster.machine.applied_index
+        self.work(1, 1)
+
+    @rule(clocks=st.sampled_from([("member", "host"), ("member",), ("host",)]), days=st.sampled_from([400, -400]))
+    def jump_and_return(self, clocks, days):
+        self.clocks.errors |= dict.fromkeys(clocks, days * DAY_S)
+        timelines = self.archive.timeline_numbers()[-1]
+        self.work(2, 1)
+        self.only_the_retention_deletes()
+        self.clocks.errors |= dict.fromkeys(clocks, 0.0)
+        self.work(1, 61)
+        if self.archive.timeline_numbers()[-1] != timelines:  # Nothing can show that its first times are too early.
+            self.moments = [self.clocks.now]
+
+    @rule(
+        folder=st.sampled_from(["/parts/", "/log/", "/bases/", "/packs/"]),
+        which=st.sampled_from([slice(None), slice(-1, None), slice(-2, -1), slice(1)]),
+        is_lost=st.booleans(),
+    )
+    def damage(self, folder, which, is_lost):
+        for name in sorted(name for name in self.shared.objects if folder in name)[which]:
+            self.is_damaged = True
+            self.shared.objects.pop(name) if is_lost else self.shared.unreadable.add(name)
+
+    @rule()
+    def a_live_cluster_keeps_its_archive(self):
+        self.start("first", None)
+        self.work(1, 61)
+        self.clocks.while_sleeping = self.tick
+        with suppress(BackupError):  # `raftkv backup new-timeline` fails then, too.
+            last = self.archive.span(self.archive.timeline_numbers()[-1])
+            assert not ownership.is_of_cluster(last, Source(self.other))
+            assert ownership.is_still_written(self.archive, last, no_progress) or self.is_damaged
+        self.clocks.while_sleeping = lambda: None
+
+    @invariant()
+    def a_restore_gives_what_was_asked_for(self):
+        for moment in self.moments[-1], self.moments[-3:][0], self.moments[len(self.moments) // 2]:
+            with suppress(BackupError):
+                index = plan_for(self.archive, Target(time=moment), no_progress).target.index
+                assert self.cluster.revision_at(moment - LACK_MAX_S) <= index + 1 <= self.cluster.revision_at(moment)
+
+    @invariant()
+    def green_means_restorable(self):
+        found, latest = health.examine(self.archive, no_progress), self.restored(LATEST)
+        if not found.problems:
+            assert latest == found.restorable[-1].last_revision
+        if not self.is_damaged:
+            assert verifying.verify(self.archive, found.spans, no_progress) == []
+            oldest = found.restorable[0].bases[0].stamp.revision + 1
+            if oldest <= found.restorable[0].last_revision and len(found.restorable) == 1:
+                assert self.restored(Target(revision=oldest)) == oldest
+
+    @invariant()
+    def only_the_retention_deletes(self):
+        if (first := self.archive.first_kept()) > (1, 1):
+            assert self.clocks.now - self.stored_at[archive.base_name(*first)] >= self.keep_s - 60
+
+    @invariant()
+    def no_other_cluster_writes(self):
+        for name in self.shared.objects.keys() - self.shared.unreadable:
+            assert "/bases/" not in name or self.archive.read(name, Base).timeline.founder == 1
+
+
+TestPromises = pytest.mark.long(Promises.TestCase)
+TestPromises.settings = settings(max_examples=25, stateful_step_count=15)
