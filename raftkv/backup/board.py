@@ -120,12 +120,13 @@ class Board:
         return status
 
     def set_problem(self, task: str, text: str) -> None:
-        """Record and log the problem of a task; an empty text means that it works."""
+        """Record and log the problem of a task; an empty text means that it works. The log record has both as fields."""
         text = text[:PROBLEM_CHARACTERS_MAX]
+        fields = {"task": task, "problem": text}
         if text and text != self.problems.get(task):
-            log.error("%s: %s", task, text)
+            log.error("%s: %s", task, text, extra=fields)
         elif not text and self.problems.get(task):
-            log.info("%s: works again", task)
+            log.info("%s: works again", task, extra=fields)
         self.problems[task] = text
 
     def check_running(self, *_progress: object) -> None:

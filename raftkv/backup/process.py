@@ -14,7 +14,7 @@ from typing import Final
 from raftkv.backup import shipping
 from raftkv.backup.archive import Archive, status_name
 from raftkv.backup.bases import BaseKeeper
-from raftkv.backup.board import Board, Options, log
+from raftkv.backup.board import Board, Options
 from raftkv.backup.errors import BackupError
 from raftkv.backup.health import Inspector
 from raftkv.backup.merging import Merger
@@ -107,7 +107,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
         raise board.bug
     if board.is_ending and not board.has_last_writes:
         why = next(filter(None, map(board.problems.get, (shipping.TASK, "receiving", "bases"))), "it took too long")
-        log.error("stopping: the last writes might be missing from %s: %s", archive, why)
+        board.set_problem("stopping", f"the last writes might be missing from {archive}: {why}")
 
 
 def _wait_for_end(board: Board, options: Options) -> None:

@@ -81,7 +81,8 @@ class Shipper:
     def open(self) -> Span:
         """Find or begin the timeline that the cluster continues. Raises like `run`."""
         span = self._board.span = self._open()
-        log.info("writing timeline %d of %s, after revision %d", span.number, self._archive, span.stamp.revision)
+        text, works = "writing timeline %d of %s, after revision %d", {"task": TASK, "problem": ""}
+        log.info(text, span.number, self._archive, span.stamp.revision, extra=works)
         self._board.set_problem(TASK, "")
         self._looked_at = time.monotonic()
         return span

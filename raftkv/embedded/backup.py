@@ -1,16 +1,16 @@
 """Runs `raftkv backup run` beside the member, for the argument `backup` of `raftkv.member`.
 
 The backup has a process of its own, so that its replay does not slow the member. It stops when its standard input ends,
-and therefore also when the member is killed. Every host runs one: they can share an archive, or have one each. The errors
-in its output are passed on to the workers.
+and therefore also when the member is killed. Every host runs one: they can share an archive, or have one each. The process
+writes its log records as JSON, and the problems in them are passed on to the workers.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import os
-import re
 import signal
 import sys
 import threading
@@ -25,8 +25,7 @@ log = logging.getLogger("raftkv")
 
 RESTART_S: Final = 10.0
 PROBLEM_CHARACTERS_MAX: Final = 600
-_ERROR: Final = re.compile(r"(?:\S+ \S+ ERROR (\w+)|Error): (.*)")
-_RECOVERY: Final = re.compile(r"\S+ \S+ INFO (?:(\w+): works again|writing timeline .*)")
+RECORD_CHARACTERS_MAX: Final = 2000
 
 
 async def keep_backup(home: Home, arguments: Sequence[str], tell: Callable[[str], None]) -> None:
@@ -56,9 +55,7 @@ async def _run(
 ) -> int | None:
     """Run one process, stop it when `ending` is set, and return its exit status."""
     pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.STDOUT, env=environment
-    )
+    process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment)
     assert process.stdin is not None
     reading, asked = asyncio.create_task(_read_output(process, tell)), asyncio.create_task(ending.wait())
     await asyncio.wait([reading, asked], return_when=asyncio.FIRST_COMPLETED)
@@ -78,17 +75,44 @@ async def _run(
 async def _read_output(process: asyncio.subprocess.Process, tell: Callable[[str], None]) -> None:
     """Copy the output of a process to the member's log, and pass on its problems, until the process has ended."""
     assert process.stdout is not None
-    problems: dict[str | None, str] = {}  # By task, the latest one last. An error that ends the process has no task.
-    async for line in process.stdout:
-        text = line.decode(errors="replace").rstrip()
-        log.log(logging.INFO if " INFO " in text else logging.WARNING, "backup: %s", text)
-        if found := _ERROR.fullmatch(text) or _RECOVERY.fullmatch(text):
-            problems.pop(found[1], None)
-            if found.re is _ERROR:
-                problems[found[1]] = found[2][:PROBLEM_CHARACTERS_MAX]
+    assert process.stderr is not None
+    _, error = await asyncio.gather(_read_records(process.stdout, tell), _read_errors(process.stderr))
+    if await process.wait():
+        tell(
+            error[:PROBLEM_CHARACTERS_MAX] or f"its process has ended with status {process.returncode}; see member.log"
+        )
+
+
+async def _read_records(lines: asyncio.StreamReader, tell: Callable[[str], None]) -> None:
+    problems: dict[str, str] = {}  # By task, the latest one last.
+    async for line in lines:
+        if not line.endswith(b"\n"):  # The process was killed while it wrote.
+            return
+        level, text, task, problem = json.loads(line)
+        log.log(min(level, logging.WARNING), "backup: %s", text)
+        if task:
+            problems.pop(task, None)
+            if problem:
+                problems[task] = problem[:PROBLEM_CHARACTERS_MAX]
             tell(next(reversed(problems.values()), ""))
-    if await process.wait() and None not in problems:
-        tell(f"its process has ended with status {process.returncode}; see member.log")
+
+
+async def _read_errors(lines: asyncio.StreamReader) -> str:
+    """Log the standard error of a process, and return the error with which the command has ended, if there is one."""
+    error = ""
+    async for line in lines:
+        text = line.decode(errors="replace").rstrip()
+        log.warning("backup: %s", text)
+        error = text.removeprefix("Error: ") if text.startswith("Error: ") else error
+    return error
+
+
+class _Records(logging.Formatter):
+    """Formats a record for `_read_records`. `Board.set_problem` adds the task and its problem."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        fields = (getattr(record, name, "") for name in ("task", "problem"))
+        return json.dumps([record.levelno, record.getMessage()[:RECORD_CHARACTERS_MAX], *fields])
 
 
 def _stop_at_end_of_input() -> None:
@@ -104,5 +128,8 @@ if __name__ == "__main__":
 
     from raftkv.cli import main
 
+    handler = logging.StreamHandler(sys.stdout)
+    handler.setFormatter(_Records())
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
     threading.Thread(target=_stop_at_end_of_input, daemon=True).start()
     main(["backup", "run", *sys.argv[1:]])

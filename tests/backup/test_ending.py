@@ -147,7 +147,6 @@ def test_the_last_writes_are_stored_if_the_member_ends_before_the_backup_is_star
 async def test_a_member_reads_from_the_log_of_its_backup_that_it_works(
     caller: Caller, tmp_path: Path, is_failing: bool
 ) -> None:
-    """Ties the patterns in `raftkv.embedded.backup` to the lines that a real process logs."""
     mount = tmp_path / "mount" if is_failing else tmp_path
     arguments = [str(mount / "archive"), "--endpoints", caller.endpoints[0]]
     problems: asyncio.Queue[str] = asyncio.Queue()
