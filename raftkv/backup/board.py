@@ -58,6 +58,7 @@ class Board:
         problems: the current problem of each task.
         is_ending: set to store what the cluster has committed, and then to stop. A signal handler may set it.
         last_index: the end of the cluster's log at the first read after that; 0 until then.
+        stopping: ends all threads. Nothing more is read from the cluster.
     """
 
     span: Span | None = None

@@ -258,26 +258,24 @@ class Receiver:
     def run(self) -> None:
         """Receive until the process stops, or until the cluster does not continue the timeline."""
         pause_s = min(READ_PAUSE_MAX_S, self._interval_s / READS_PER_INTERVAL)
-        can_repeat_last = True
-        while True:
-            is_last, began = self._board.stopping.is_set() or not self.is_wanted, time.monotonic()
+        while self.is_wanted and not self._board.stopping.is_set():
+            began = time.monotonic()
             try:
-                is_busy = self.step(is_last, early_s=pause_s / 2)
+                is_busy = self.step(early_s=pause_s / 2)
             except (Gap, OtherHistory):
                 return  # The shipper decides what follows, because another process might have shipped further.
             except BackupError as error:
                 self._board.set_problem("receiving", str(error))
                 is_busy = False
-                if is_last and can_repeat_last:  # One slow response must not lose the writes before a clean stop.
-                    can_repeat_last = False
-                    continue
             else:
                 self._board.set_problem("receiving", "")
-            if is_last:
-                return
             self._board.stopping.wait(0 if is_busy else began + pause_s - time.monotonic())
+        try:
+            self._cut()
+        except BackupError as error:
+            self._board.set_problem("receiving", str(error))
 
-    def step(self, is_last: bool, *, early_s: float) -> bool:
+    def step(self, *, early_s: float) -> bool:
         """Read once, and cut a segment if that is due. Returns whether the next read should follow at once."""
         if self._spool.is_full or self._bytes >= 2 * SEGMENT_BYTES:
             self._cut()
@@ -297,7 +295,7 @@ class Receiver:
         self._board.set_problem("clock", text if ahead_s > CLOCK_ERROR_MAX_S else "")
         interval_s = 0.0 if is_ending else self._interval_s
         due_s = interval_s - early_s if segment.entries else max(IDLE_S, interval_s)
-        if is_last or self._bytes >= SEGMENT_BYTES or time.monotonic() - self._cut_at >= due_s:
+        if self._bytes >= SEGMENT_BYTES or time.monotonic() - self._cut_at >= due_s:
             self._cut()
         return found.end.index < found.stamp.index or sum(map(len, found.entries)) >= BUSY_BYTES
 

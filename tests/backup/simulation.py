@@ -186,7 +186,7 @@ class Process:
             if self._receiver is None:
                 self.board.contact = None
                 self._receiver = self._shipper.receiver_after(self._shipper.open())
-            self._receiver.step(False, early_s=0)
+            self._receiver.step(early_s=0)
             while self._shipper.step(self._receiver, wait_s=0):
                 pass
         except (BackupError, shipping.Outdated):

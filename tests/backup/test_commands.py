@@ -144,6 +144,7 @@ def test_a_take_over_without_the_archive_has_the_writes_in_the_spool(
         wait_restored(board)
         (tmp_path / "archive").rename(tmp_path / "burnt")
         revision = put(caller, "spooled")
+        wait_for(lambda: board.contact.stamp.revision == revision)
 
     flags = ("--force", "--yes", "--without-archive", "--prepare-only", "-w", "json")
     result = at(caller, "backup", "take-over", archive, "--work-dir", work, "--data-dir", tmp_path / "new", *flags)
