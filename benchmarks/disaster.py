@@ -6,6 +6,8 @@
     outage     one archive hangs and another one is full for a while; measures the writes meanwhile
     kills      kills the backup process before each step that changes a file, and lets another one continue
     cost       the processor time of the members, with and without a backup
+    import     one client writes values of 1 MB at full speed; counts the gaps, and the time until all can be restored
+    day        the requests to restore and to verify a generated day with a write in every second
 
 Each proof prints its progress to stderr and then one line of JSON, and fails if a write is lost or wrong.
 """
@@ -33,6 +35,7 @@ from typing import Any
 
 import raftkv
 from benchmarks.disaster_faults import TIMEOUTS, Killer, Outage, backing_up
+from benchmarks.disaster_sizes import day, import_
 from raftkv.backup.archive import Archive, base_name, no_progress
 from raftkv.backup.board import Options
 from raftkv.backup.plan import plan_for
@@ -390,7 +393,16 @@ def cost(options: argparse.Namespace) -> dict[str, Any]:
         return {"us_per_put_with": running, "us_per_put_without": paused, "percent": 100 * (running / paused - 1)}
 
 
-PROOFS = {"fires": fires, "take-over": take_over, "points": points, "outage": outage, "kills": kills, "cost": cost}
+PROOFS = {
+    "fires": fires,
+    "take-over": take_over,
+    "points": points,
+    "outage": outage,
+    "kills": kills,
+    "cost": cost,
+    "import": import_,
+    "day": day,
+}
 
 
 def parse(arguments: list[str] | None = None) -> argparse.Namespace:
@@ -400,7 +412,9 @@ def parse(arguments: list[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--rate", type=int, default=5000, help="puts per second (default: 5000)")
     parser.add_argument("--seconds", type=float, default=2, help="load before a fire, outage, or round (default: 2)")
     parser.add_argument("--value-bytes", type=int, default=256, help="(default: 256)")
-    parser.add_argument("--megabytes", type=int, default=1000, help="values before a take-over (default: 1000)")
+    parser.add_argument(
+        "--megabytes", type=int, default=1000, help="values of a take-over or an import (default: 1000)"
+    )
     parser.add_argument("--with-backup", action="store_true", help="a fire also kills the backup process")
     parser.add_argument("--earlier", default="", help="serve command of an earlier release, upgraded among the points")
     return parser.parse_args(arguments)
