@@ -96,7 +96,7 @@ class Board:
         if (confirmed := self.confirmed()) is None or (base := self.base_of(confirmed[0])) is None:
             return ""
         span, contact = confirmed
-        if min(moment, contact.stamp.end) - base.stamp.end > options.base_every_s:
+        if self.needs_base or min(moment, contact.stamp.end) - base.stamp.end > options.base_every_s:
             return "a new snapshot"
         verified_at = self.verified_at or span.status.verified_at or span.timeline.stamp.end
         return "the check of all objects" if moment - verified_at > options.verify_every_s else ""

@@ -54,7 +54,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
     with work.locked("run") as is_locked, connect() as reader, connect() as reporter:
         if not is_locked:
             raise BackupError(f"another backup process uses {work_path}; give each process its own --work-dir")
-        shipper = shipping.Shipper(archive, Source(reader), work, board, options)
+        shipper = shipping.Shipper(archive, source := Source(reader, keeps_reading=True), work, board, options)
         bases = BaseKeeper(archive, connect, work.path / "upload.db", board, options)
         status = StatusWriter(archive, board)
 
@@ -67,6 +67,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
             board.repeat(shipping.TASK, shipper.run, pause_s=PAUSE_S, retry_s=2.0)
             with suppress(BackupError):  # The status object only repeats what the log and the members were told.
                 status.step(is_forced=True)
+            source.release()
 
         def report() -> None:
             def step() -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import secrets
 import time
+from contextlib import suppress
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -33,13 +35,17 @@ class OtherHistory(BackupError):
 class Source:
     """The members of the cluster. For one thread at a time.
 
+    Args:
+        keeps_reading: ask the member to keep the entries for the next read, until `release`.
+
     Attributes:
         endpoint: the member that has responded last.
     """
 
-    def __init__(self, caller: Caller) -> None:
+    def __init__(self, caller: Caller, *, keeps_reading: bool = False) -> None:
         self._caller = caller
         self._timeout_s = TIMEOUT_MIN_S
+        self._id = (secrets.randbits(64) or 1) if keeps_reading else 0
         self._gap_rounds = 0
         self._bytes_max = RESPONSE_BYTES_MAX
         self.endpoint = caller.endpoints[0]
@@ -68,7 +74,10 @@ class Source:
         at = endpoints.index(self.endpoint)
         failures, is_compacted = [], False
         for endpoint in (*endpoints[at:], *endpoints[:at]):
-            request, began = ReadRequest(after=after.index, bytes_max=self._bytes_max), time.monotonic()
+            request, began = (
+                ReadRequest(after=after.index, bytes_max=self._bytes_max, reader=self._id),
+                time.monotonic(),
+            )
             try:
                 found: ReadResponse = ask(self._caller, endpoint, paths.BACKUP_READ, request, self._timeout_s)
             except RequestError as error:
@@ -92,6 +101,11 @@ class Source:
             raise Gap(f"the members no longer had the entry {after.index + 1}")
         self._timeout_s = min(2 * self._timeout_s, TIMEOUT_MAX_S)
         raise BackupError(f"cannot read the cluster's log: {'; '.join(failures)}")
+
+    def release(self) -> None:
+        """Tell the member that it need not keep entries any more."""
+        with suppress(RequestError):  # It then keeps them for some seconds.
+            self._caller.call_at(self.endpoint, paths.BACKUP_READ, ReadRequest(reader=self._id), TIMEOUT_MIN_S)
 
     def _adapt(self, size: int, took_s: float) -> None:
         """Ask for more after a quick response. Each read waits for the writes before it, so a busy member writes

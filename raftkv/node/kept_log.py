@@ -6,7 +6,7 @@
 
 The write-ahead log is compacted up to the *surplus* index, whatever the followers need (`compaction`). The leader's Raft
 core keeps earlier entries only for a follower, and their data moves into temporary files. After a restart they are gone,
-and the follower gets a snapshot instead.
+and the follower gets a snapshot instead. Any member does the same for a backup process that reads from it.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import logging
 import os
 import tempfile
 import threading
+import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -35,6 +36,12 @@ ENTRIES_MAX: Final = 200_000
 WRITE_BYTES_MIN: Final = 4 << 20
 FILE_BYTES: Final = 64 << 20
 """A new file is begun at this size, so that the space of entries that were sent is freed."""
+READER_S: Final = 10.0
+"""Entries are kept for a backup process for this long after its last read."""
+READER_BYTES: Final = 256 << 20
+"""A backup process may be this far behind, or by the size of the state, which it would have to download instead."""
+READERS_MAX: Final = 8
+"""A further backup process replaces the one that has read least recently."""
 
 log = logging.getLogger("raftkv.node")
 
@@ -64,10 +71,20 @@ class KeptLog:
         self._file: _File | None = None
         self._writing: asyncio.Task[list[Entry]] | None = None
         self._can_write = True
+        self._readers: dict[int, tuple[int, float]] = {}
+        """For each backup process, the last index that it has, and the time of its last read."""
 
     @property
     def has_entries(self) -> bool:
         return self.surplus_index >= self._raft.first_index
+
+    def keep_for(self, reader: int, index: int | None) -> None:
+        """Keep the entries after `index` for the backup process with this ID; None if it needs no more."""
+        self._readers.pop(reader, None)
+        if index is not None:
+            self._readers[reader] = (index, time.monotonic())
+        if len(self._readers) > READERS_MAX:
+            del self._readers[next(iter(self._readers))]
 
     def stop(self) -> None:
         if self._writing is not None:
@@ -99,6 +116,11 @@ class KeptLog:
         raft, base_index = self._raft, self._raft.first_index - 1
         if snapshot_index is not None and raft.bytes_after(snapshot_index) <= max(state_bytes, self._bytes_retained):
             yield snapshot_index
+        for index, read_at in self._readers.values() if self._can_write else ():
+            is_reading = time.monotonic() - read_at < READER_S and base_index <= index <= raft.last_index
+            is_few = is_reading and raft.last_index - index <= ENTRIES_MAX
+            if is_few and raft.bytes_after(index) <= max(state_bytes, READER_BYTES):
+                yield index
         if state_bytes < STATE_BYTES_MIN or not self._can_write:
             return
         for follower in raft.status().followers.values():
@@ -125,7 +147,7 @@ class KeptLog:
         if (error := writing.exception()) is None:
             self._raft.replace_entries(writing.result())
         elif isinstance(error, StorageError):
-            log.warning("cannot keep the log on disk for a follower that is behind: %s", error)
+            log.warning("cannot keep the log on disk for a follower or a backup that is behind: %s", error)
             self._can_write = False
         else:
             self._failed(error)

@@ -366,6 +366,10 @@ class Node:
         """See `Raft.require_log`."""
         self._raft.require_log(term, index)
 
+    def keep_log_for(self, reader: int, index: int | None) -> None:
+        """See `KeptLog.keep_for`."""
+        self._kept_log.keep_for(reader, index)
+
     def campaign_if_alone(self) -> None:
         """Campaign at once if this node is the only voter, instead of waiting for an election timeout."""
         if self._is_alone:

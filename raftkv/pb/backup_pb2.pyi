@@ -8,12 +8,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReadRequest(_message.Message):
-    __slots__ = ("after", "bytes_max")
+    __slots__ = ("after", "bytes_max", "reader")
     AFTER_FIELD_NUMBER: _ClassVar[int]
     BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    READER_FIELD_NUMBER: _ClassVar[int]
     after: int
     bytes_max: int
-    def __init__(self, after: _Optional[int] = ..., bytes_max: _Optional[int] = ...) -> None: ...
+    reader: int
+    def __init__(self, after: _Optional[int] = ..., bytes_max: _Optional[int] = ..., reader: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
     __slots__ = ("header", "stamp", "founder", "cluster_version", "start", "end", "is_compacted", "entries")

@@ -147,3 +147,24 @@ async def test_a_damaged_entry_is_not_sent_and_the_follower_gets_a_snapshot(memb
     await catch_up(leader, late)
 
     assert len(late.applier.installs) == 1
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["leader", "follower"])
+@pytest.mark.parametrize("end", ["release", "silence", "too far behind"])
+async def test_entries_are_kept_while_a_backup_reads(members, monkeypatch, number, end):
+    member = members[number]
+    index = member.raft.last_index
+    member.node.keep_log_for(7, index)
+    monkeypatch.setattr(kept_log, "READER_S", 3600.0)
+
+    await write(members[1], state_bytes=0)
+    await member.node.read(lambda _: None, timeout_s=20)
+    member.machine.commit()
+    member.node.inbox.post(Durable(member.machine.durable_index, 0, 0))
+    await eventually(lambda: type(member.raft.entry(index + 1)) is not Entry)
+
+    if end == "release":
+        member.node.keep_log_for(7, None)
+    else:
+        monkeypatch.setattr(kept_log, "READER_S" if end == "silence" else "READER_BYTES", 0)
+    await eventually(lambda: member.raft.first_index > index + 1)

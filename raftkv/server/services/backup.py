@@ -1,6 +1,7 @@
 """The Backup service gives committed log entries to `raftkv backup run`, and keeps what this process reports.
 
-A member keeps no entries for the backup and never waits for it, so a slow or missing archive cannot slow the cluster.
+A member never waits for the backup, so a slow or missing archive cannot slow the cluster. It keeps old entries only while
+the process keeps reading (`raftkv.node.kept_log`).
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ import time
 import zlib
 from typing import Final
 
-from raftkv.errors import InvalidArgument
+from raftkv.errors import InvalidArgument, StorageError, Unavailable
 from raftkv.lineage import Lineage
 from raftkv.node import Node
 from raftkv.pb import backup_pb2, paths
@@ -45,7 +46,9 @@ class BackupService:
         return {paths.BACKUP_READ: self.read, paths.BACKUP_REPORT: self.report}
 
     async def read(self, request: backup_pb2.ReadRequest, context: Context) -> backup_pb2.ReadResponse:
-        raft, begin = self._node.raft, time.time()
+        if request.reader:
+            self._node.keep_log_for(request.reader, request.after if request.HasField("after") else None)
+        begin = time.time()
         index, revision, lineage, version = await self._node.read(_look, timeout_s=context.hold_s, is_short=True)
         response = backup_pb2.ReadResponse(
             header=header(self._node, revision),
@@ -53,6 +56,16 @@ class BackupService:
             founder=lineage.founder,
             cluster_version=version,
         )
+        try:
+            self._add_entries(response, request, lineage)
+        except StorageError as error:  # Only the temporary copy is lost.
+            raise Unavailable(f"raftkv: {error}") from None
+        return response
+
+    def _add_entries(
+        self, response: backup_pb2.ReadResponse, request: backup_pb2.ReadRequest, lineage: Lineage
+    ) -> None:
+        raft, index = self._node.raft, response.stamp.index
         last = min(request.after, index) if request.HasField("after") else index
         response.start.CopyFrom(self._position(last, lineage))
         response.is_compacted = last < min(index, raft.first_index - 1)
@@ -65,7 +78,6 @@ class BackupService:
                 response.entries.append(b"".join(encode_entry_parts(entry)))
                 size += entry.size
         response.end.CopyFrom(self._position(last, lineage))
-        return response
 
     async def report(self, status: backup_pb2.Status, _context: Context) -> backup_pb2.ReportResponse:
         if status.ByteSize() > STATUS_BYTES_MAX:
