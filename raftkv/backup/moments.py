@@ -76,6 +76,8 @@ def crossings(archive: Archive, span: Span, moment: float, progress: Progress) -
     # Each segment repeats the last stamp of the one before it, so a range of segments can be read on its own.
     ranges = [range(first, near.stop)] if near.start == steady.start else [range(first, steady.start), near]
     found = [one for numbers in ranges for one in _crossings_in(archive, span, numbers, moment, progress)]
+    # A jump into the future counts for nothing if later stamps precede the time.
+    found = [one for one in found[:-1] if not (one.after and is_future(one.after.begin))] + found[-1:]
     return [one for one in found if one.is_narrow] or found
 
 

@@ -41,15 +41,18 @@ def last_seen_at(span: Span) -> float:
     return max(span.stamp.begin, span.status.stored_at, span.status.contact_at)
 
 
-def is_still_written(archive: Archive, span: Span, progress: Progress) -> bool:
-    """Return whether a live cluster writes to a timeline. If it did so within the last minute, this waits for up to a
-    minute, because an idle cluster writes no more often.
+def is_still_written(archive: Archive, span: Span, successor: Timeline, progress: Progress) -> bool:
+    """Return whether a live cluster might write to a timeline. An idle one does so only once a minute.
+
+    A restored cluster can be ready within that minute. For such a successor, this waits to see whether the old one is dead.
     """
     began = time.time()
     silent_s = max(0.0, began - max(last_seen_at(span), span.status.reported_at))
+    if origin_of(successor) != origin_of(span.timeline):
+        return silent_s < SILENT_MAX_S
     deadline = time.monotonic() + SILENT_MAX_S - silent_s
     while time.monotonic() < deadline:
-        progress("waiting up to a minute to see whether another cluster writes to the archive", 0, 1)
+        progress("waiting up to a minute to see whether another cluster writes to the archive", 0, 0)
         time.sleep(LOOK_S)
         now = archive.span(span.number)
         if now.segment_count > span.segment_count or last_seen_at(now) > max(began, last_seen_at(span)):

@@ -84,7 +84,7 @@ def _is_continued(archive: Archive, span: Span, moment: float, deadline: float, 
     while max(moment, time.time()) < span.stamp.end + SILENT_MAX_S and time.monotonic() < deadline:
         if archive.has(segment_name(span.number, span.segment_count + 1)):
             return True
-        progress("waiting up to a minute for the backup to reach this time", 0, 1)
+        progress("waiting up to a minute for the backup to reach this time", 0, 0)
         time.sleep(LOOK_S)
     return False
 

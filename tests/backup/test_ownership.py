@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.backup import ownership
-from raftkv.backup.archive import segment_name
+from raftkv.backup.archive import segment_name, timeline_name
+from raftkv.backup.source import Source
 from raftkv.errors import PermissionDenied, Unavailable
 from raftkv.net.caller import NoConnection
 from raftkv.net.connect_reason import reason_of
@@ -64,17 +65,21 @@ def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller,
 
 
 @pytest.mark.parametrize(
-    ("is_written", "flags", "timelines"),
-    [(True, [], 1), (True, ["--yes"], 2), (False, [], 2)],
-    ids=["alive", "yes", "dead"],
+    ("is_restored", "is_written", "flags", "timelines"),
+    [(False, False, [], 1), (False, True, ["--yes"], 2), (True, True, [], 1), (True, False, [], 2)],
+    ids=["staging", "confirmed", "test restore", "restore after a fire"],
 )
 def test_new_timeline_needs_a_confirmation_while_another_cluster_writes(
-    caller, own, tmp_path, monkeypatch, is_written, flags, timelines
+    caller, own, tmp_path, monkeypatch, is_restored, is_written, flags, timelines
 ):
     span = own.span(1)
     segment = own.segment(span.timeline, span.segment_count)
     segment.stamps[-1].begin = time.time()
     own.write(segment_name(1, span.segment_count), segment, replaces=True)
+    if is_restored:
+        span.timeline.founder = Source(caller).present().founder
+        span.timeline.cluster_id = 7
+        own.write(timeline_name(1), span.timeline, replaces=True)
 
     def sleep(_seconds):
         clock.now += 30

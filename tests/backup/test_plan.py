@@ -61,10 +61,20 @@ def busy(seconds, first_revision):
         ([(1, 2), (2 * HOUR, 3), (5, 4), (6, 5)], 5.5, 4),
         ([(1, 2), (2 * HOUR, 2), (5, 3), (6, 4)], 5.5, 3),
         ([(1, 2), (2, 3), (-2 * HOUR, 4), (6, 5)], 1.5, 2),
+        ([(1, 2), (1e9, 2), (5, 3), (3 * HOUR, 3)], HOUR, 3),
         ([(1, 2), (2, 3), (1.8, 4), (3, 5)], 1.9, 2),
         ([*busy(range(1, 300), 2), (2 * HOUR, 301), *busy(range(301, 900), 302)], 800.5, 801),
     ],
-    ids=["busy", "idle pause", "ahead", "ahead while idle", "behind", "two members", "long after a jump"],
+    ids=[
+        "busy",
+        "idle pause",
+        "ahead",
+        "ahead while idle",
+        "behind",
+        "idle after a jump",
+        "two members",
+        "long after a jump",
+    ],
 )
 def test_a_time_finds_its_state_despite_pauses_and_jumps(ship, stamps, seconds, revision):
     assert revision_at(ship(stamps), seconds) == revision

@@ -165,7 +165,8 @@ class Promises(RuleBasedStateMachine):
         with suppress(BackupError):  # `raftkv backup new-timeline` fails then, too.
             last = self.archive.span(self.archive.timeline_numbers()[-1])
             assert not ownership.is_of_cluster(last, Source(self.other))
-            assert ownership.is_still_written(self.archive, last, no_progress) or self.is_damaged
+            for successor in (Source(self.other).present(), last.timeline):
+                assert ownership.is_still_written(self.archive, last, successor, no_progress) or self.is_damaged
         self.clocks.while_sleeping = lambda: None
 
     @invariant()

@@ -274,7 +274,8 @@ def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str, 
 
     As soon as it has a base, this cluster is the latest backup, even if it is empty. The earlier timelines can still be
     restored until they expire. The command asks before it takes the archive from another cluster. Without a terminal, it
-    fails if that cluster still writes to the archive, which can take a minute to find out.
+    fails if that cluster has written to the archive within the last minute. For a restored cluster, it waits to see whether
+    the writes continue.
     """
     from raftkv.backup import ownership
     from raftkv.backup.archive import Archive, Span
@@ -289,7 +290,7 @@ def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str, 
         timeline = source.present()
         if not yes and isinstance(last, Span) and not ownership.is_of_cluster(last, source):
             with steps_shown() as progress:
-                asks = sys.stdin.isatty() or ownership.is_still_written(archive, last, progress)
+                asks = sys.stdin.isatty() or ownership.is_still_written(archive, last, timeline, progress)
             if asks:
                 click.echo(
                     f"{archive} belongs to another cluster ({last.timeline.cluster_id:x}), which was alive at "

@@ -43,7 +43,7 @@ def steps_shown() -> Iterator[Callable[[str, int, int], None]]:
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with Progress() as progress:
-            yield lambda what, done, total: progress.show(what and f"{what}: {done:,} of {total:,}")
+            yield lambda what, done, total: progress.show(f"{what}: {done:,} of {total:,}" if what and total else what)
     finally:
         signal.signal(signal.SIGTERM, before)
 
