@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.server.etcd_process import etcd_in
 from tests.server.process import Servers, servers_in
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import Side, etcd_for_users
 
 
 @pytest.fixture
@@ -27,7 +26,7 @@ def ours(servers: Servers) -> Iterator[Side]:
 
 @pytest.fixture
 def theirs(tmp_path: Path, needs_etcd: None) -> Iterator[Side]:
-    with etcd_in(tmp_path) as endpoint:
+    with etcd_for_users(tmp_path) as endpoint:
         side = Side(endpoint)
         yield side
         side.close()

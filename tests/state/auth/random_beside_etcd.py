@@ -17,10 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.pb import auth_pb2, rpc_pb2
-from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import PASSWORD, Side, plain
+from tests.state.auth.signing_in import PASSWORD, Side, etcd_for_users, plain
 
 BOUNDS = (b"a", b"b", b"ba", b"bb", b"c", b"ca", b"d", b"e")
 USERS = ("ann", "bob", "cyd")
@@ -163,7 +162,11 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=20_000)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, servers_in(Path(name)) as servers, etcd_in(Path(name, "etcd")) as etcd:
+    with (
+        tempfile.TemporaryDirectory() as name,
+        servers_in(Path(name)) as servers,
+        etcd_for_users(Path(name, "etcd")) as etcd,
+    ):
         ours, theirs = Side(servers.start().ready().endpoint), Side(etcd)
         seen = run(ours, theirs, steps=options.steps, seed=options.seed)
         ours.close()

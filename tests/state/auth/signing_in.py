@@ -2,17 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from google.protobuf.json_format import MessageToDict
 
 from raftkv.pb import auth_pb2, rpc_pb2
 from raftkv.pb.services import methods
+from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Api, Failed
 
 AUTH = "etcdserverpb.Auth"
 PASSWORD = "{name}s-password"
 READ, WRITE, BOTH = auth_pb2.Permission.READ, auth_pb2.Permission.WRITE, auth_pb2.Permission.READWRITE
+
+
+@contextmanager
+def etcd_for_users(directory: Path) -> Iterator[str]:
+    """Start an etcd that commits every write at once, and yield its endpoint.
+
+    Otherwise etcd 3.5 sometimes reads an outdated user from behind the end of its read buffer (`bucketBuffer.Range`),
+    and refuses a permitted request.
+    """
+    with etcd_in(directory, backend_batch_limit="1") as endpoint:
+        yield endpoint
 
 
 class Side:
