@@ -13,13 +13,15 @@ Objects are created only if their name is free, and never changed. Several proce
 without an election: the loser of a name reads that object, and continues after it.
 
 `process.py` runs the parts on threads, so that shipping never waits for the replay. `archive.py` names and reads the
-objects, `envelope.py` compresses and encrypts them, and `places.py` stores them. `health.py` judges what can be restored,
-`verifying.py` checks old objects, and
-`retention.py` deletes expired ones.
-`merging.py` copies small segments into *packs*. `plan.py` decides what a restore replays, with
-`moments.py` for a time of day. `replay.py` is the only code that applies segments. `ownership.py`
-decides whether an archive or a standby may pass to another cluster.
+objects, `envelope.py` compresses and encrypts them, and `places.py` stores them. `verifying.py` checks old objects, and
+`merging.py` copies small segments into *packs*. `replay.py` is the only code that applies segments.
 
-Not implemented: a take-over without a person. No process can tell a burnt site from one that
-is only cut off.
+Each promise of `docs/backup.md` has one owner, which the process and all commands use:
+
+    health.py       green means restorable
+    plan.py         a restore gives what was asked for, or fails (`moments.py` finds a time of day)
+    retention.py    only the archive's own retention deletes
+    ownership.py    a live cluster keeps its archive
+
+Not implemented: a take-over without a person. No process can tell a burnt site from one that is only cut off.
 """
