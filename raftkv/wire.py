@@ -15,6 +15,7 @@ core. Only the core checks whether values are plausible, such as a match index b
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
 from operator import attrgetter
@@ -67,6 +68,11 @@ def _layout(message: Any, *names: str) -> bytes:
 
 
 _ENTRY_LAYOUT: Final = _layout(peer_pb2.Entry, "index", "term", "kind", "data")
+
+
+def entry_checksum(data: bytes) -> int:
+    """Return the backup's `Position.checksum` for the data of an entry. It is never 0, which means unknown."""
+    return 1 << 32 | zlib.crc32(data)
 
 
 def decode_entry(data: bytes) -> Entry:

@@ -12,10 +12,11 @@ import pytest
 PACKAGE = Path(__file__).parent.parent / "raftkv"
 
 ROWS: dict[int, set[str]] = {
-    10: {"adapters", "testing", "embedded"},
-    9: {"cli", "lab"},
-    8: {"backup", "server.gateway", "server.metrics", "server.page"},
-    7: {"server", "client", "aio"},
+    11: {"adapters", "testing", "embedded"},
+    10: {"cli", "lab"},
+    9: {"server.gateway", "server.metrics", "server.page"},
+    8: {"backup", "server"},
+    7: {"client", "aio", "offline"},
     6: {"node"},
     5: {"transport", "net.caller"},
     4: {"config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
@@ -45,7 +46,7 @@ ROWS: dict[int, set[str]] = {
         "diagnosis.drill_result",
         "diagnosis.why",
     },
-    0: {"build_version", "daemon_call", "errors", "extras", "immutable", "log_once", "pb"},
+    0: {"build_version", "daemon_call", "errors", "extras", "host", "immutable", "log_once", "pb"},
 }
 ROW_OF = {name: row for row, names in ROWS.items() for name in names}
 

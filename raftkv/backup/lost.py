@@ -13,8 +13,8 @@ from raftkv.backup.bases import empty_directory
 from raftkv.backup.errors import BackupError
 from raftkv.backup.replay import Target, restored
 from raftkv.backup.revert import keys_in, pairs_of
+from raftkv.offline.restoring import copy_of_member
 from raftkv.pb import mvcc_pb2, rpc_pb2
-from raftkv.server.startup.restoring import copy_of_member
 from raftkv.state.auth import THE_NODE
 from raftkv.state.auth.users import UserTable
 from raftkv.state.machine import StateMachine

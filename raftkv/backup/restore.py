@@ -14,8 +14,8 @@ from raftkv.backup.plan import plan_for
 from raftkv.backup.replay import Target
 from raftkv.config import ServerConfig
 from raftkv.errors import RaftkvError
+from raftkv.offline.restoring import NewDataDir, new_data_dir
 from raftkv.pb.backup_pb2 import Stamp, Timeline
-from raftkv.server.startup.restoring import NewDataDir, new_data_dir
 from raftkv.state.machine import StateMachine
 
 REVISIONS_PER_S: Final = 10**6

@@ -23,7 +23,7 @@ from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future, shown
 from raftkv.backup.work_directory import Spool, WorkDirectory
 from raftkv.pb import peer_pb2
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Status, Timeline
-from raftkv.server.services.backup import entry_checksum
+from raftkv.wire import entry_checksum
 
 TASK: Final = "shipping"
 READS_PER_INTERVAL: Final = 5

@@ -14,12 +14,12 @@ from raftkv.errors import Code, PermissionDenied, RequestError
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Timeline
-from raftkv.server.services.backup import RESPONSE_BYTES_MAX
 
 TIMEOUT_MIN_S: Final = 1.0
 """A member keeps only a few seconds of a busy log, so a member that hangs must be left early."""
 TIMEOUT_MAX_S: Final = 8.0
 """The timeout doubles up to this limit while no member responds in time, because the cluster might only be slow."""
+RESPONSE_BYTES_MAX: Final = 16 << 20
 GAP_ROUNDS: Final = 3
 """Number of reads after which a gap is accepted, although a member that does not respond might have the entry."""
 

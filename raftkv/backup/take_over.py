@@ -24,9 +24,9 @@ from raftkv.backup.work_directory import WorkDirectory
 from raftkv.config import ServerConfig
 from raftkv.disk import sync_directory
 from raftkv.errors import CorruptionError
+from raftkv.offline.restoring import check_free, new_data_dir
 from raftkv.pb import backup_pb2
 from raftkv.pb.backup_pb2 import Position, Stamp, Timeline
-from raftkv.server.startup.restoring import check_free, new_data_dir
 from raftkv.state.machine import StateMachine
 from raftkv.storage.data_dir import FORMAT_FILE
 

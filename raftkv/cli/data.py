@@ -118,7 +118,7 @@ def _locked(data_dir: Path) -> Iterator[None]:
 
 
 def _described(data_dir: Path) -> dict[str, Any] | None:
-    from raftkv.server.startup.stored_data import read_stored_data
+    from raftkv.offline.stored_data import read_stored_data
     from raftkv.storage.refusal import recorded_refusal
 
     found, refusal = read_stored_data(data_dir), recorded_refusal(data_dir)

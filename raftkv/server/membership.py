@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable
 from pathlib import Path
 
 from raftkv.config import ServerConfig
@@ -13,10 +13,9 @@ from raftkv.node.events import Failed
 from raftkv.node.inbox import Inbox
 from raftkv.node.membership.members import Members
 from raftkv.node.node import ADD_ANEW
-from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
+from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft.types import NodeId
 from raftkv.state.machine import MemberTable
-from raftkv.storage.peer_records import PeerUrls
 from raftkv.transport import PeerTransport
 from raftkv.transport.events import DataRefused, Received, Removed, TooOld, TransportEvent, TransportFailed
 
@@ -25,11 +24,6 @@ def roster_of(node: Node) -> peer_pb2.Roster:
     """Return the member table in this node's applied state."""
     table = store_pb2.MemberTable(members=node.members, removed=sorted(node.removed))
     return peer_pb2.Roster(cluster_id=node.cluster_id, index=node.members_index, table=table)
-
-
-def peer_urls_of(members: Iterable[rpc_pb2.Member], own: Collection[str]) -> PeerUrls:
-    """Return the peer URLs of all members except the member with the URLs `own`."""
-    return {one.name or f"{one.ID:x}": list(one.peerURLs) for one in members if set(one.peerURLs) != set(own)}
 
 
 def members_of(node: Node, transport: Callable[[], PeerTransport], *, is_strict: bool) -> Members:

@@ -47,7 +47,6 @@ from raftkv.server.membership import (
     connected_peers,
     dial_overrides,
     members_of,
-    peer_urls_of,
     removed_error,
     reports_to,
     roster_of,
@@ -69,6 +68,7 @@ from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
 from raftkv.storage.files import PinnedFiles
+from raftkv.storage.peer_records import peer_urls_of
 from raftkv.storage.refusal import record_refusal, recorded_refusal
 from raftkv.transport import PeerTransport
 from raftkv.transport.dialing import ClientContext

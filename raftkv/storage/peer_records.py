@@ -23,13 +23,14 @@ from __future__ import annotations
 import json
 import threading
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError, PeerDataError
+from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.storage.files import OS_FILES, FileSystem, read_file, replace_file
 
@@ -154,3 +155,8 @@ def _encode(marks: dict[NodeId, DataMark], urls: PeerUrls) -> bytes:
 def checksum(fields: dict[str, Any]) -> str:
     """Return the checksum of an object in a JSON file."""
     return f"{zlib.crc32(json.dumps(fields, sort_keys=True).encode()):08x}"
+
+
+def peer_urls_of(members: Iterable[rpc_pb2.Member], own: Collection[str]) -> PeerUrls:
+    """Return the peer URLs of all members except the member with the URLs `own`."""
+    return {one.name or f"{one.ID:x}": list(one.peerURLs) for one in members if set(one.peerURLs) != set(own)}

@@ -13,9 +13,9 @@ from raftkv.backup.plan import UnknownState, plan_for
 from raftkv.backup.replay import LATEST, Target
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.errors import DataDirError
+from raftkv.offline.restoring import refuse_unfinished_restore
 from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Timeline
 from raftkv.pb.peer_pb2 import Entry
-from raftkv.server.startup.restoring import refuse_unfinished_restore
 from tests.backup.world import Memory, raftkv
 
 START = 1.7e9

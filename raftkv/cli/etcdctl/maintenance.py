@@ -70,7 +70,7 @@ def defrag(ctx: click.Context, data_dir: str) -> None:
     within --command-timeout, the remaining ones are left out.
     """
     if data_dir:
-        from raftkv.server.startup.restoring import defragment_data_dir
+        from raftkv.offline.restoring import defragment_data_dir
 
         defragment_data_dir(Path(data_dir))
         return

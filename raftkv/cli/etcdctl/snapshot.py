@@ -158,7 +158,7 @@ def _pieces(settings: Settings) -> Generator[Any, None, None]:
 
 def _save_stopped(path: Path, data_dir: Path) -> None:
     """Save a snapshot from the files of a stopped server."""
-    from raftkv.server.startup.restoring import snapshot_of_member
+    from raftkv.offline.restoring import snapshot_of_member
 
     scratch = Path(tempfile.gettempdir()) if path == STDOUT else path.parent
     with _destination(path) as file, snapshot_of_member(data_dir, scratch) as pieces:
@@ -262,7 +262,7 @@ def restore(
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete copy.
 
     from raftkv.config import DEFAULT_PEER_URL, DEFAULT_TOKEN, ServerConfig, parse_initial_cluster, parse_urls
-    from raftkv.server.startup.restoring import restore as make_data_dir
+    from raftkv.offline.restoring import restore as make_data_dir
 
     peer_urls = parse_urls(initial_advertise_peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
     config = ServerConfig(

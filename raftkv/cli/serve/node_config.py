@@ -15,6 +15,7 @@ from raftkv.durations import parse_time
 from raftkv.errors import ConfigError, DataLostError
 from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
 from raftkv.net.tls_config import TlsConfig
+from raftkv.offline.restoring import refuse_start_beside_etcd, refuse_unfinished_restore
 from raftkv.serve_flags import (
     CLIENT_TLS,
     ELECTION_TIMEOUT_MS_MAX,
@@ -27,7 +28,6 @@ from raftkv.serve_flags import (
 )
 from raftkv.server.startup.bootstrap import stored_identity
 from raftkv.server.startup.reachable import are_same_places, find_reachable_host, own_addresses
-from raftkv.server.startup.restoring import refuse_start_beside_etcd, refuse_unfinished_restore
 
 log = logging.getLogger("raftkv")
 

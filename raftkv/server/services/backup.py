@@ -7,7 +7,6 @@ the process keeps reading (`raftkv.node.kept_log`).
 from __future__ import annotations
 
 import time
-import zlib
 from typing import Final
 
 from raftkv.errors import InvalidArgument, StorageError, Unavailable
@@ -19,7 +18,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
 from raftkv.state.machine import StateMachine
-from raftkv.wire import encode_entry_parts
+from raftkv.wire import encode_entry_parts, entry_checksum
 
 RESPONSE_BYTES_MIN: Final = 1 << 20
 RESPONSE_BYTES_MAX: Final = 16 << 20
@@ -28,11 +27,6 @@ RESPONSE_ENTRIES_MAX: Final = 2_000
 millisecond per MB.
 """
 STATUS_BYTES_MAX: Final = 16 << 10
-
-
-def entry_checksum(data: bytes) -> int:
-    """Return `Position.checksum` for the data of an entry. It is never 0, which stands for an unknown checksum."""
-    return 1 << 32 | zlib.crc32(data)
 
 
 class BackupService:

@@ -16,6 +16,7 @@ from typing import Final
 from raftkv.config import ServerConfig
 from raftkv.durations import Durations
 from raftkv.errors import RaftkvError
+from raftkv.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.node import Node
 from raftkv.node.membership.spares import Exchange
 from raftkv.node.membership.voter_watch import VoterWatch
@@ -27,7 +28,6 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
 from raftkv.server.certificate_dates import CertificateDates
-from raftkv.server.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.services.backup import BackupService

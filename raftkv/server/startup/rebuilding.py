@@ -47,18 +47,18 @@ from raftkv.net.addresses import address_of, are_urls, dial_address
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.membership.members import STILL_RUNS, Members
 from raftkv.node.node import Node
+from raftkv.offline.stored_data import StoredData, read_stored_data
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
-from raftkv.server.membership import dial_overrides, peer_urls_of
+from raftkv.server.membership import dial_overrides
 from raftkv.server.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
 from raftkv.server.startup.certificates import open_peer_tls
-from raftkv.server.startup.stored_data import StoredData, read_stored_data
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.alarms import Alarms
 from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
 from raftkv.storage import DataDir
-from raftkv.storage.peer_records import PeerUrls
+from raftkv.storage.peer_records import PeerUrls, peer_urls_of
 from raftkv.storage.set_aside import list_set_aside, set_aside
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.discovery import forward_change

@@ -1,4 +1,4 @@
-"""Reads saved snapshots, and turns one into the state of a new cluster, for `raftkv.server.startup.restoring`."""
+"""Reads saved snapshots, and turns one into the state of a new cluster, for `raftkv.offline.restoring`."""
 
 from __future__ import annotations
 

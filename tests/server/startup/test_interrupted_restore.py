@@ -17,7 +17,7 @@ from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from raftkv.errors import CorruptionError, DataDirError
-from raftkv.server.startup.restoring import restore, snapshot_of_member
+from raftkv.offline.restoring import restore, snapshot_of_member
 from raftkv.state.machine.export import exported
 from raftkv.storage import DataDir
 from tests.server.process import Servers

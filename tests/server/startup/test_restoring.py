@@ -28,9 +28,9 @@ from raftkv.errors import (
     StorageError,
 )
 from raftkv.lab.cluster import LocalCluster
+from raftkv.offline.restoring import restore, snapshot_of_member
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.startup.bootstrap import correct_first_members
-from raftkv.server.startup.restoring import restore, snapshot_of_member
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.export import export_chunks, read_export
 from raftkv.state.machine.restoring import snapshot_status
@@ -500,7 +500,7 @@ def test_a_killed_restore_leaves_no_data_directory(small: Path, tmp_path: Path) 
         "import os, sys\n"
         "from pathlib import Path\n"
         "from raftkv.config import ServerConfig\n"
-        "from raftkv.server.startup.restoring import restore\n"
+        "from raftkv.offline.restoring import restore\n"
         "Path.rename = lambda self, target: os._exit(9)\n"
         "restore(Path(sys.argv[1]), ServerConfig(name='n1', data_dir=Path(sys.argv[2]), initial_cluster_token='t'))\n"
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from raftkv.server.startup.stored_data import read_stored_data
+from raftkv.offline.stored_data import read_stored_data
 from raftkv.storage.set_aside import set_aside
 from tests.sim.tier_three.checks import NOTICE_S
 from tests.sim.tier_three.cluster import Cluster

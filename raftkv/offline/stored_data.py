@@ -13,12 +13,11 @@ from raftkv.errors import CorruptionError, DataLostError, StorageError
 from raftkv.lineage import Claim, Lineage, Term, is_write
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import EntryKind
-from raftkv.server.membership import peer_urls_of
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.restoring import copy_state
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity, PeerRecords
-from raftkv.storage.peer_records import PeerUrls
+from raftkv.storage.peer_records import PeerUrls, peer_urls_of
 from raftkv.storage.recovery import LogState, replay
 
 

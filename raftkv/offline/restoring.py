@@ -103,18 +103,15 @@ class NewDataDir:
 
 
 @contextmanager
-def new_data_dir(config: ServerConfig, *, refusals: tuple[type[Exception], ...] = ()) -> Iterator[NewDataDir]:
-    """Yield a data directory that becomes `config.data_dir` if the context ends without an exception.
-
-    `refusals` are further exceptions that mean that the input was refused (`_restoring`).
-    """
+def new_data_dir(config: ServerConfig) -> Iterator[NewDataDir]:
+    """Yield a data directory that becomes `config.data_dir` if the context ends without an exception."""
     check_host()
     target = config.data_dir
     identity = Identity(config.cluster_id, config.member_id, config.name)
     with (
         disk_errors(f"cannot make the data directory {target}"),
         owner_kept(target, like=target),
-        _restoring(target, refusals) as scratch,
+        _restoring(target) as scratch,
     ):
         with closing(DataDir.open(scratch, create=identity)) as data_dir:
             yield NewDataDir(data_dir, config)
@@ -130,8 +127,8 @@ def refuse_unfinished_restore(data_dir: Path) -> None:
     """Raises DataDirError if a restore of this directory has begun, and the directory has no data yet."""
     if not os.path.exists(data_dir / FORMAT_FILE) and (marks := _marks_of(data_dir)):
         raise DataDirError(
-            f"the restore of {data_dir} has not finished: repeat raftkv snapshot restore, or remove {marks[0]} to start "
-            "without the snapshot"
+            f"the restore of {data_dir} has not finished: repeat raftkv snapshot restore or raftkv backup restore, or "
+            f"remove {marks[0]} to start without the data"
         )
 
 
@@ -158,7 +155,7 @@ def _marks_of(target: Path) -> list[Path]:
 
 
 @contextmanager
-def _restoring(target: Path, refusals: tuple[type[Exception], ...]) -> Iterator[Path]:
+def _restoring(target: Path) -> Iterator[Path]:
     """Yield an empty, locked scratch directory for a restore, and remove the files of earlier attempts.
 
     After a failure, the directory is emptied but kept, to mark the restore as unfinished. It is removed instead if this
@@ -183,7 +180,7 @@ def _restoring(target: Path, refusals: tuple[type[Exception], ...]) -> Iterator[
         except BaseException as error:
             with suppress(OSError):  # The original error is more useful, and the next restore cleans up again.
                 _undo(scratch, target)
-                is_refused = isinstance(error, (ConfigError, CorruptionError, DataDirError, *refusals))
+                is_refused = isinstance(error, (ConfigError, CorruptionError, DataDirError))
                 if (is_refused and not marks) or (target / FORMAT_FILE).exists():
                     scratch.rmdir()
             raise
