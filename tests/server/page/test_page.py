@@ -5,13 +5,16 @@ contain markup.
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 
 import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
+from raftkv.pb import paths
 from raftkv.storage.flight_file import read_lines
+from tests.backup.world import caller_at
 from tests.needs import needs
 from tests.server.page.browser import Browser
 from tests.server.services.test_flight import events
@@ -57,6 +60,20 @@ def test_the_page_shows_the_leader_and_escapes_stored_text(
     assert browser.complaints() == []
     for key in HOSTILE:
         kv.delete(key)
+
+
+@needs("chromium", "chromedriver")
+def test_the_page_shows_every_archive_until_it_is_forgotten(cluster, browser):
+    with caller_at([cluster.endpoint("n1")]) as caller:
+        for archive in ("s3://near", "s3://far"):
+            caller.call(paths.BACKUP_REPORT, archive=archive, stored_at=time.time(), stored_revision=2)
+
+        browser.go(page_of(cluster, "n1"))
+        browser.see("#backup .result", r"(?s)s3://far, revision 2.*s3://near, revision 2")
+
+        for archive in ("s3://near", "s3://far"):
+            caller.call(paths.BACKUP_REPORT, archive=archive, is_forgotten=True)
+        browser.see("#backup .result", "No continuous backup")
 
 
 @needs("chromium", "chromedriver")
