@@ -29,10 +29,10 @@ compiled: $(STAMP)
 
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 
-test: compiled ## Test every package and one failover, in about six minutes
+test: compiled ## Test every package and one failover, in about three minutes
 	$(PYTEST) -m "not long" $(ARGS)
 
-test-long: compiled ## Run the other tests, which take minutes each or hundreds of rounds
+test-long: compiled ## Run the other tests, which are slow or need other programs
 	$(PYTEST) -m long $(ARGS)
 
 test-all: compiled ## Run all tests
