@@ -29,13 +29,11 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Hide the collected tests from the garbage collector, whose passes over them would stall running tests."""
+    """Pause the garbage collector, whose passes over the growing heap slow down the collection of tests."""
     gc.disable()
     try:
         return (yield)
     finally:
-        gc.collect()
-        gc.freeze()
         gc.enable()
 
 
