@@ -32,7 +32,7 @@ OWN_ANSWERS: Final = 8
 """From this cluster version on, a write in a session gets a small response even if other commands of its log entry have
 used up the limit for stored responses.
 """
-CLUSTER_VERSION: Final = 8
+CLUSTER_VERSION: Final = 9
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the
