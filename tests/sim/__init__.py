@@ -21,6 +21,7 @@ without another election.
   on LMDB, the log and its recovery. It simulates the event loop's time and the disk of the log.
 - `tier_three` has its own faults and checks. It runs `raftkv serve` from its flags on, and plays the infrastructure,
   which empties, copies and clones disks, and rolls the tie-breaker's record back.
+- `tier_four` runs the same nodes. It gives a minority lasting faults, and checks that the others serve in time.
 
 `python -m tests.sim` runs any number of seeds, repeats one seed with a readable trace, and reduces a failing run to the
 faults that are needed for the failure. `known_bugs` contains patches that plant common bugs in the core and the node.

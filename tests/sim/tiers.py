@@ -9,11 +9,17 @@ from dataclasses import dataclass
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result, Scenario
 from tests.sim.schedule import Schedule
+from tests.sim.tier_four.run import Run as MinorityRun
 from tests.sim.tier_one.run import Run as CoreRun
 from tests.sim.tier_three.run import Run as InfrastructureRun
 from tests.sim.tier_two.run import Run as NodeRun
 
-TIERS: dict[int, Callable[..., Scenario | InfrastructureRun]] = {1: CoreRun, 2: NodeRun, 3: InfrastructureRun}
+TIERS: dict[int, Callable[..., Scenario | InfrastructureRun]] = {
+    1: CoreRun,
+    2: NodeRun,
+    3: InfrastructureRun,
+    4: MinorityRun,
+}
 EVERYTHING = Schedule()
 
 

@@ -44,8 +44,9 @@ Records = dict[tuple[int, int], TieBreakerRecord]
 class _Log(WalQueue):
     def __init__(self, network: Network, log: Any, *, failed: Callable[[BaseException], None]) -> None:
         super().__init__(log, failed=failed, clock=network.time)
-        self._thread = VirtualLog(super(), lambda: network.world.about(2 * MS))
+        self._thread = VirtualLog(super(), network.sync_delay)
         self.save, self.compact = self._thread.save, self._thread.compact
+        self.in_flight_since = self._thread.in_flight_since
 
     def close(self, _timeout_s: float) -> bool:
         self._thread.end()
@@ -57,7 +58,7 @@ class _Applier(VirtualApplier):
 
     def __init__(self, network: Network, looked_at: Any, machine: StateMachine, post: Any, *, wanted: Any) -> None:
         queue = ApplyQueue(machine, post, wanted=wanted)
-        super().__init__(queue, network.delay, partial(looked_at, PROCESS.get(), machine))
+        super().__init__(queue, partial(network.apply_delay, machine), partial(looked_at, PROCESS.get(), machine))
         self.observe = queue.observe
 
     def start(self) -> None:

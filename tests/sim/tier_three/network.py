@@ -124,6 +124,8 @@ class Network(VirtualLoop):
     without_power: hosts that neither accept nor refuse connections.
     """
 
+    socket_type = Socket
+
     def __init__(self, world: World) -> None:
         super().__init__(world, lambda: world.about(MS))
         self.world = world
@@ -134,6 +136,12 @@ class Network(VirtualLoop):
 
     def delay(self) -> int:
         return self.world.about(MS)
+
+    def sync_delay(self) -> int:
+        return self.world.about(2 * MS)
+
+    def apply_delay(self, _machine: Any) -> int:
+        return self.delay()
 
     def is_cut(self, one: str, other: str) -> bool:
         return one != other and (one in self.cut or other in self.cut)
@@ -170,7 +178,8 @@ class Network(VirtualLoop):
         if listening is None or process.is_dead:
             raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
         protocol, accepted = factory(), listening.process.run(listening.accept)
-        near, far = Socket(self, process, protocol, host), Socket(self, listening.process, accepted, process.host)
+        near = self.socket_type(self, process, protocol, host)
+        far = self.socket_type(self, listening.process, accepted, process.host)
         near.other, far.other = far, near
         listening.process.run(accepted.connection_made, far)
         protocol.connection_made(near)

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -29,22 +29,25 @@ SETTLE_S = 10.0
 
 
 class Run:
+    network_type = Network
+    layouts = LAYOUTS
+
     def __init__(self, seed: int, *, trace: list[str] | None = None, schedule: Schedule | None = None) -> None:
         self.seed = seed
         self.strikes = 0
         self._schedule = schedule or Schedule()
         self._world = World(random.Random(f"tier three {seed}"), None, None, events_max=1_000_000)
         self._world.trace = trace
-        self._network = Network(self._world)
+        self._network = self.network_type(self._world)
 
     def run(self) -> Result:
         """Raises Violation."""
         world, network = self._world, self._network
         with memory_directory("raftkv-sim-") as directory, network.running(), self._logged(directory):
-            cluster = self._cluster = Cluster(world.rng.choice(LAYOUTS), network, directory, self._say)
+            cluster = self._cluster = Cluster(world.rng.choice(self.layouts), network, directory, self._say)
             checks = cluster.checks
-            with faked(network, cluster.records, checks.looked_at), self._watched_rebuilds():
-                script, clients = network.create_task(self._script()), network.create_task(cluster.keep_writing())
+            with self._faked(), self._watched_rebuilds():
+                script, clients = network.create_task(self._script()), network.create_task(self._load())
                 try:
                     world.run_until(RUN_MAX, lambda: script.done() or checks.violation is not None)
                     violation, is_done = checks.violation, script.done()
@@ -60,8 +63,14 @@ class Run:
         acknowledged = len(checks.acknowledged)
         return Result(self.seed, world.now, world.events, 0, 0, acknowledged, 0, checks.rebuilds, 0, 0, 0, 0)
 
-    async def _script(self) -> None:
-        cluster, rng = self._cluster, self._world.rng
+    def _faked(self) -> AbstractContextManager[None]:
+        return faked(self._network, self._cluster.records, self._cluster.checks.looked_at)
+
+    async def _load(self) -> None:
+        await self._cluster.keep_writing()
+
+    async def _start(self) -> None:
+        cluster = self._cluster
         self._say(f"{cluster.layout}")
         for host in cluster.hosts:
             # A member that joins before the number of voters is stored gets a vote, and keeps it for a minute.
@@ -69,6 +78,10 @@ class Run:
                 await asyncio.sleep(0.5)
             host.start()
         await cluster.heal("the first start")
+
+    async def _script(self) -> None:
+        cluster, rng = self._cluster, self._world.rng
+        await self._start()
         if self.seed % 2 == 0:
             for episode in (rng.choice(MILD), rng.choice(MILD)):
                 await self._strike(episode.__name__, lambda episode=episode: episode(cluster))
