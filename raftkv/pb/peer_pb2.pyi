@@ -16,16 +16,20 @@ class TieBreakerTrial(_message.Message):
     def __init__(self, trouble: _Optional[str] = ...) -> None: ...
 
 class Roster(_message.Message):
-    __slots__ = ("cluster_id", "index", "table", "claim")
+    __slots__ = ("cluster_id", "index", "table", "claim", "sender", "run_id")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
     CLAIM_FIELD_NUMBER: _ClassVar[int]
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    RUN_ID_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     index: int
     table: _store_pb2.MemberTable
     claim: Claim
-    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ...) -> None: ...
+    sender: int
+    run_id: int
+    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., sender: _Optional[int] = ..., run_id: _Optional[int] = ...) -> None: ...
 
 class Claim(_message.Message):
     __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes")
@@ -112,7 +116,7 @@ class Load(_message.Message):
     def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data")
+    __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data", "place")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +132,7 @@ class Hello(_message.Message):
     EARLIER_RUN_IDS_FIELD_NUMBER: _ClassVar[int]
     CLAIM_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_DATA_FIELD_NUMBER: _ClassVar[int]
+    PLACE_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     cluster_id: int
     sender: int
@@ -143,7 +148,14 @@ class Hello(_message.Message):
     earlier_run_ids: _containers.RepeatedScalarFieldContainer[int]
     claim: Claim
     receiver_data: DataMark
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., sender: _Optional[int] = ..., receiver: _Optional[int] = ..., data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ..., protocol_lowest: _Optional[int] = ..., protocol_highest: _Optional[int] = ..., cluster_version_highest: _Optional[int] = ..., json_urls: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., earlier_run_ids: _Optional[_Iterable[int]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., receiver_data: _Optional[_Union[DataMark, _Mapping]] = ...) -> None: ...
+    place: Place
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., sender: _Optional[int] = ..., receiver: _Optional[int] = ..., data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ..., protocol_lowest: _Optional[int] = ..., protocol_highest: _Optional[int] = ..., cluster_version_highest: _Optional[int] = ..., json_urls: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., earlier_run_ids: _Optional[_Iterable[int]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., receiver_data: _Optional[_Union[DataMark, _Mapping]] = ..., place: _Optional[_Union[Place, _Mapping]] = ...) -> None: ...
+
+class Place(_message.Message):
+    __slots__ = ("peer_urls",)
+    PEER_URLS_FIELD_NUMBER: _ClassVar[int]
+    peer_urls: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, peer_urls: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataMark(_message.Message):
     __slots__ = ("data_id", "incarnation", "run_id")

@@ -138,6 +138,9 @@ class LineageGuard:
         known = self._records.mark_of(hello.sender)
         return known is not None and known.data_id == hello.data_id
 
+    def is_recorded(self, hello: peer_pb2.Hello) -> bool:
+        return self._records.mark_of(hello.sender) == _mark_of(hello)
+
     def check(self, hello: peer_pb2.Hello) -> str:
         why = self.conflict(hello.claim) if hello.HasField("claim") else ""
         known = self._records.mark_of(hello.sender)

@@ -494,6 +494,7 @@ def _own_hello(data_dir: DataDir, config: ServerConfig) -> peer_pb2.Hello:
         earlier_run_ids=data_dir.earlier_run_ids,
         json_urls=config.json_urls,
         zone=config.zone,
+        place=peer_pb2.Place(peer_urls=config.listen_peer_urls),
     )
 
 

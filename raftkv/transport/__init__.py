@@ -14,6 +14,7 @@
 - `streams.py`: connects to peers, and reconnects after a failure.
 - `dialing.py`, `peer_stream.py`: implement gRPC streams over HTTP/2 on the event loop, without extra threads.
 - `handshake.py`: checks the identity of a peer.
+- `clones.py`: refuses a second process that runs with a copy of a member's data.
 - `failure_detection.py`: detects that the process of a peer has ended.
 - `snapshot_stream.py`: sends and receives snapshots.
 - `peer_calls.py`: makes and serves single requests between members, each on a connection of its own.

@@ -145,9 +145,11 @@ class Discovery:
         on_call: Callable[[], None],
         histories: Histories,
         lead: Lead | None,
+        run_id: int = 0,
         tls: ClientContext | None = None,
     ) -> None:
         self._node_id = node_id
+        self._run_id = run_id
         self._own = own
         self._links = links
         self._on_removed = on_removed
@@ -247,7 +249,12 @@ class Discovery:
     def _with_claim(self) -> peer_pb2.Roster:
         own = self._own()
         return peer_pb2.Roster(
-            cluster_id=own.cluster_id, index=own.index, table=own.table, claim=self._histories.claim()
+            cluster_id=own.cluster_id,
+            index=own.index,
+            table=own.table,
+            claim=self._histories.claim(),
+            sender=self._node_id,
+            run_id=self._run_id,
         )
 
     def _accept(self, roster: peer_pb2.Roster, link: PeerLink) -> None:
@@ -290,13 +297,19 @@ class Discovery:
         return [peer_rpc("Meet", self._serve_meet), peer_rpc("ChangeMembers", self._serve_change)]
 
     async def _serve_meet(self, theirs: peer_pb2.Roster, _call: Call) -> peer_pb2.Roster:
-        if theirs.cluster_id:
+        if theirs.cluster_id and not self._is_clone(theirs):
             if len(theirs.table.members) <= ROSTER_MEMBERS_MAX:
                 self._histories.missed(theirs)
             _check_cluster(theirs.cluster_id, self._own())
             self._on_call()
             self._note_unverified(theirs)
         return self._with_claim()
+
+    def _is_clone(self, caller: peer_pb2.Roster) -> bool:
+        """Whether another run of the caller is connected."""
+        return any(
+            link.node == caller.sender and link.is_connected and link.run_id != caller.run_id for link in self._links()
+        )
 
     async def _serve_change(self, request: peer_pb2.ChangeMembersRequest, call: Call) -> peer_pb2.ChangeMembersResponse:
         _check_cluster(request.cluster_id, self._own())

@@ -49,6 +49,9 @@ class Histories(Protocol):
     def is_known(self, hello: peer_pb2.Hello) -> bool:
         """Whether the `Hello` has the data ID that was recorded for its sender. Other callers do not know this ID."""
 
+    def is_recorded(self, hello: peer_pb2.Hello) -> bool:
+        """Whether the `Hello` is from the run of its sender that was accepted last."""
+
     def conflict(self, claim: peer_pb2.Claim) -> str:
         """Return why a claim shows another history; otherwise an empty string."""
 

@@ -48,6 +48,8 @@ class PeerAddress:
     dials: tuple[str, ...]
     clients: tuple[str, ...] = ()
     elsewhere: str = ""
+    urls: tuple[str, ...] = ()
+    """The peer URLs in the member table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +78,8 @@ class PeerLink:
         """Whether this node knows the peer only from the member table of an unverified caller. If such a peer reports
         that this node was removed or has lost its data, the report is ignored.
         """
+        self.run_id = 0
+        """The run ID in the peer's last handshake."""
         self.version_known = 1
         """The highest cluster version that the peer supported at its last handshake."""
         self.json_urls: Sequence[str] = ()

@@ -17,6 +17,7 @@ from raftkv.net.listeners.served import Port
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import Message
 from raftkv.raft.types import NodeId
+from raftkv.transport.clones import CloneCheck
 from raftkv.transport.dialing import DIAL_WAIT_S, ClientContext, dial
 from raftkv.transport.events import (
     DataRefused,
@@ -83,6 +84,7 @@ class Streams:
         self._removed = removed
         self._handshake = handshake
         self._histories = handshake.histories
+        self._clones = CloneCheck(handshake.histories, tls)
         self._calling_back: set[NodeId] = set()
         self._log_once = log_once
         self._report = report
@@ -174,10 +176,7 @@ class Streams:
             stream.refuse(str(error))
             return
         try:
-            self._handshake.check(first.hello, known=self._links)
-            await self._handshake.record_identity(first.hello)
-            # Check the peer again, because members might have been added or removed since the first check.
-            self._handshake.check(first.hello, known=self._links)
+            await self.admit(first.hello, is_stream=True)
         except PeerError as error:
             if isinstance(error, PeerDataError | PeerDiverged):
                 stream.send(self._handshake.refusal(error))
@@ -188,9 +187,19 @@ class Streams:
             self._log_once(log, f"refused a peer from {caller}", str(error))
             stream.refuse(str(error))
             return
+        if stream.ended.done():  # The caller has timed out, and might have opened another stream.
+            return
         link = self._links[first.hello.sender]
         stream.send(peer_pb2.Frame(hello=self._handshake.hello(link.node)).SerializeToString())
         await self._run(link, stream, first.hello)
+
+    async def admit(self, hello: peer_pb2.Hello, *, is_stream: bool = False) -> None:
+        """Check a caller, and record its data. Raises PeerError if it is refused."""
+        self._handshake.check(hello, known=self._links)
+        await self._clones.check(self._links[hello.sender], hello, is_stream=is_stream)
+        await self._handshake.record_identity(hello)
+        # Check the peer again, because members might have been added or removed since the first check.
+        self._handshake.check(hello, known=self._links)
 
     def _verify_divergence(self, hello: peer_pb2.Hello, why: str) -> None:
         """Handle a caller that has another history. If it is certainly the member that it claims to be, report the
@@ -221,6 +230,7 @@ class Streams:
         reason = CLOSED
         pace = Pace(link.node, stream, self._report, is_mutual=hello.protocol_highest >= PACED)
         link.attach(stream, pace, protocol=hello.protocol_highest)
+        link.run_id = hello.run_id
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
         link.zone = hello.zone

@@ -109,6 +109,7 @@ class PeerTransport:
             on_call=lambda: self._streams.redial_now(),
             histories=histories,
             lead=lead,
+            run_id=own_hello.run_id,
             tls=self.client_context,
         )
         self._disconnecting: dict[NodeId, asyncio.Task[None]] = {}
@@ -229,7 +230,9 @@ class PeerTransport:
         dials = tuple(dict.fromkeys(self._dial_address(name, url) for url in member.peerURLs))
         elsewhere = self._dial_address(name, unverified.peerURLs[0]) if are_urls(unverified.peerURLs) else ""
         clients = tuple(address_of(url) for url in member.clientURLs)
-        return PeerAddress(name, dials, clients, elsewhere="" if elsewhere in dials else elsewhere)
+        return PeerAddress(
+            name, dials, clients, elsewhere="" if elsewhere in dials else elsewhere, urls=tuple(member.peerURLs)
+        )
 
     def _dial_address(self, name: str, url: str) -> str:
         address = address_of(url)
@@ -351,6 +354,5 @@ class PeerTransport:
         await call.write(peer_pb2.SnapshotResult(match_index=message.snapshot.index).SerializeToString())
 
     async def _check_snapshot_hello(self, hello: peer_pb2.Hello) -> NodeId:
-        self._handshake.check(hello, known=self._links)
-        await self._handshake.record_identity(hello)
+        await self._streams.admit(hello)
         return hello.sender

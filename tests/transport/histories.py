@@ -12,6 +12,7 @@ class OneHistory:
 
     def __init__(self) -> None:
         self.term = 1
+        self.recorded: set[int] = set()
         self.has_diverged: list[int] = []
         self.callers: list[peer_pb2.Roster] = []
 
@@ -26,6 +27,9 @@ class OneHistory:
 
     def is_known(self, hello: peer_pb2.Hello) -> bool:
         return False
+
+    def is_recorded(self, hello: peer_pb2.Hello) -> bool:
+        return hello.run_id in self.recorded
 
     def conflict(self, claim: peer_pb2.Claim) -> str:
         return "another history" if (claim.term == self.OTHER) != (self.term == self.OTHER) else ""

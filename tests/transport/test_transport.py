@@ -65,6 +65,9 @@ class Peer:
     refuses: bool = False
     before_meeting: Callable[[], object] = lambda: None
     cluster_version: int = 1
+    run_id: int = 9
+    place: peer_pb2.Place | None = None
+    histories: OneHistory = field(default_factory=OneHistory)
 
     def __post_init__(self) -> None:
         self.transport = PeerTransport(
@@ -73,9 +76,9 @@ class Peer:
             snapshot_dir=self.directory,
             dial_overrides={},
             report=self.hear,
-            own_hello=peer_pb2.Hello(data_id=self.node, incarnation=3, run_id=9),
+            own_hello=peer_pb2.Hello(data_id=self.node, incarnation=3, run_id=self.run_id, place=self.place),
             identities=self,
-            histories=OneHistory(),
+            histories=self.histories,
             verify_snapshot=lambda _: None,
             cluster_version=lambda: self.cluster_version,
         )
@@ -541,7 +544,7 @@ async def test_a_snapshot_that_does_not_fit_on_the_disk_is_refused_at_once(
 def chunks(*middle: peer_pb2.SnapshotChunk, receiver: int = 2) -> Sequence[peer_pb2.SnapshotChunk]:
     from raftkv import wire
 
-    hello = peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2, data_id=1)
+    hello = peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2, data_id=1, run_id=9)
     message = wire.encode_message(replace(install(5), receiver=receiver))
     return [peer_pb2.SnapshotChunk(hello=hello, message=message), *middle]
 

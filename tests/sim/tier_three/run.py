@@ -31,6 +31,7 @@ SETTLE_S = 10.0
 class Run:
     network_type = Network
     layouts = LAYOUTS
+    mild = MILD
 
     def __init__(self, seed: int, *, trace: list[str] | None = None, schedule: Schedule | None = None) -> None:
         self.seed = seed
@@ -83,7 +84,7 @@ class Run:
         cluster, rng = self._cluster, self._world.rng
         await self._start()
         if self.seed % 2 == 0:
-            for episode in (rng.choice(MILD), rng.choice(MILD)):
+            for episode in (rng.choice(self.mild), rng.choice(self.mild)):
                 await self._strike(episode.__name__, lambda episode=episode: episode(cluster))
                 await cluster.heal(episode.__name__)
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.sim.tier_three.episodes import all_volumes_are_mounted_late
 from tests.sim.tier_three.run import Run
 from tests.sim.tiers import Failure, run_seed
 
@@ -32,10 +33,12 @@ def test_equal_seeds_produce_equal_traces(seed: int) -> None:
     assert results[0] == results[1] == Run(seed).run()
 
 
-@pytest.mark.parametrize("seed", [1416, 2528], ids=["a commit is not recorded", "empty members have met"])
+@pytest.mark.parametrize("seed", [1416, 2528])
 def test_members_with_the_real_data_continue_after_all_volumes_were_late(seed: int) -> None:
     trace = []
 
-    Run(seed, trace=trace).run()
+    run = Run(seed, trace=trace)
+    run.mild = (all_volumes_are_mounted_late,)
+    run.run()
 
     assert any("ALL VOLUMES ARE MOUNTED LATE" in line for line in trace)
