@@ -33,6 +33,17 @@ class Disk:
     total_bytes: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Mount:
+    """A mounted file system, whose directory `root` appears at `point`."""
+
+    root: str = ""
+    point: str = ""
+    file_system: str = ""
+    source: str = ""
+    options: tuple[str, ...] = ()
+
+
 def machine_id() -> str:
     """Return an ID of this host; an empty string if the ID cannot be read."""
     try:
@@ -45,9 +56,10 @@ def disk_of(path: Path) -> Disk:
     """Find the file system that holds a directory."""
     with suppress(OSError):
         place = os.path.realpath(path)
-        mounts = [_mount(line) for line in MOUNTS.read_text().splitlines()]
-        around = [one for one in mounts if os.path.commonpath([one[0], place]) == one[0]]
-        _, file_system, source = max(around, key=lambda one: len(one[0]), default=("", "", ""))
+        mounts = [mount_of(line) for line in MOUNTS.read_text().splitlines()]
+        around = [one for one in mounts if os.path.commonpath([one.point, place]) == one.point]
+        mount = max(around, key=lambda one: len(one.point), default=Mount())
+        file_system, source = mount.file_system, mount.source
         if file_system not in SHARED_FILE_SYSTEMS:
             host = machine_id()
             source = f"{host} {os.stat(place).st_dev}" if host else ""  # Device numbers are only unique within a host.
@@ -56,11 +68,12 @@ def disk_of(path: Path) -> Disk:
     return Disk()
 
 
-def _mount(line: str) -> tuple[str, str, str]:
-    """Return mount point, type and source from a line of /proc/self/mountinfo. Source: proc_pid_mountinfo(5)."""
+def mount_of(line: str) -> Mount:
+    """Parse a line of /proc/self/mountinfo. Source: proc_pid_mountinfo(5)."""
     fields, _, more = line.partition(" - ")
-    file_system, source, *_ = more.split(" ")
-    return _unescaped(fields.split(" ")[4]), file_system, _unescaped(source)
+    root, point = map(_unescaped, fields.split(" ")[3:5])
+    file_system, source, *options = more.split(" ")
+    return Mount(root, point, file_system, _unescaped(source), tuple(",".join(options).split(",")))
 
 
 def _unescaped(text: str) -> str:

@@ -32,6 +32,10 @@ OWN_ANSWERS: Final = 8
 """From this cluster version on, a write in a session gets a small response even if other commands of its log entry have
 used up the limit for stored responses.
 """
+PROFILES: Final = 9
+"""Members that support this cluster version send their limits and clocks to each other. From this version on, the TTL
+of a key depends on no single wall clock.
+"""
 CLUSTER_VERSION: Final = 9
 """The highest *cluster version* that this release supports.
 

@@ -45,6 +45,7 @@ ROWS: dict[int, set[str]] = {
         "net.http2",
         "diagnosis.drill_result",
         "diagnosis.why",
+        "memory_limit",
     },
     0: {"build_version", "daemon_call", "errors", "extras", "host", "immutable", "log_once", "pb"},
 }

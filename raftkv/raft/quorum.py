@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from enum import Enum
+from typing import TypeVar
 
 from raftkv.raft.types import Membership, NodeId
+
+_Number = TypeVar("_Number", int, float)
 
 
 class VoteResult(Enum):
@@ -25,7 +28,7 @@ def majority(count: int) -> int:
     return count // 2 + 1
 
 
-def quorum_index(membership: Membership, reached: Callable[[NodeId], int]) -> int:
+def quorum_index(membership: Membership, reached: Callable[[NodeId], _Number]) -> _Number:
     """Return the highest value that a quorum has `reached`, for example the last log index that it has on disk.
 
     Source: Raft paper §5.3: an entry is committed when a majority of the voters has it.
@@ -37,9 +40,19 @@ def quorum_index(membership: Membership, reached: Callable[[NodeId], int]) -> in
     return index
 
 
-def _majority_index(voters: frozenset[NodeId], reached: Callable[[NodeId], int]) -> int:
+def _majority_index(voters: frozenset[NodeId], reached: Callable[[NodeId], _Number]) -> _Number:
     ascending = sorted(map(reached, voters))
     return ascending[len(ascending) - majority(len(ascending))]
+
+
+def quorum_value(
+    membership: Membership, values: Mapping[NodeId, float], *, unknown: Callable[[list[float]], float]
+) -> float | None:
+    """Like `quorum_index`, if some voters might have no value. These count with `unknown` of the other voters' values,
+    such as their minimum. Returns None if no voter has a value.
+    """
+    known = [values[node] for node in membership.voters | membership.outgoing_voters if node in values]
+    return quorum_index(membership, lambda node: values.get(node, unknown(known))) if known else None
 
 
 def has_quorum(membership: Membership, nodes: Collection[NodeId]) -> bool:

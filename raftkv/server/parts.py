@@ -13,8 +13,10 @@ from raftkv.node.membership.members import Members
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
+from raftkv.server.capacity import Capacity
 from raftkv.server.drill_faults import DrillFaults
 from raftkv.server.lineage_guard import LineageGuard
+from raftkv.server.profiles import Profiles
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
 from raftkv.transport import PeerTransport
@@ -36,5 +38,7 @@ class Parts:
     members: Members
     voters: VoterKeeper
     versions: ClusterVersion
+    profiles: Profiles
+    capacity: Capacity
     tie_breaker: TieBreakerKeeper
     drill: DrillFaults | None

@@ -41,6 +41,7 @@ from raftkv.server.background.memory import LongCollections
 from raftkv.server.background.tasks import background_tasks
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
+from raftkv.server.capacity import Capacity, OwnProfile
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
@@ -52,6 +53,7 @@ from raftkv.server.membership import (
     roster_of,
 )
 from raftkv.server.parts import Parts
+from raftkv.server.profiles import Profiles
 from raftkv.server.services.all_services import AllServices
 from raftkv.server.sources import MakeAnswers, Sources
 from raftkv.server.startup.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
@@ -239,6 +241,7 @@ class Server:
             is_new=is_new,
         )
         guard.forget(self.node.removed)
+        own_profile = OwnProfile(config, self.node, free_bytes=lambda: self._space.free_bytes)
         self._transport = PeerTransport(
             node_id=node_id,
             cluster_id=self.node.cluster_id,
@@ -257,17 +260,19 @@ class Server:
             ],
             verify_snapshot=verify_snapshot,
             tls=peer_tls,
+            profile=own_profile,
             cluster_version=lambda: self._machine.records.cluster_version,
             election_timeout_s=config.election_timeout_ms / 1000,
         )
         self._opened.push_async_callback(self._transport.close)
         self.node.on_new_term = self._transport.announce
         self.node.peer_loads.send = self._transport.send_load
+        profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
         versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,
             peers=lambda: dict.fromkeys(self._members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
-            wait_s=config.cluster_version_wait_s,
+            wait_s=lambda: profiles.agreed(lambda one: one.version_wait_s),
         )
         voters = VoterKeeper(
             self.node,
@@ -289,6 +294,8 @@ class Server:
             members=self._members,
             voters=voters,
             versions=versions,
+            profiles=profiles,
+            capacity=Capacity(self.node, self._machine, profiles),
             tie_breaker=self._tie_breaker,
             drill=self._drill,
         )
@@ -457,6 +464,7 @@ class Server:
             request_bytes_max=request_bytes_max,
             log_writer=parts.log_writer,
             machine=parts.machine,
+            capacity=parts.capacity,
             voters=parts.voters.watch,
             watches=self._services.watches,
             backups=self._services.backups,

@@ -13,6 +13,7 @@ from raftkv.node import Node
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.dispatch import Services
+from raftkv.server.capacity import Capacity
 from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
@@ -39,6 +40,7 @@ class Sources:
     request_bytes_max: int
     log_writer: WalWriter
     machine: StateMachine
+    capacity: Capacity
     voters: VoterWatch
     watches: WatchService
     backups: BackupService

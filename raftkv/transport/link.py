@@ -88,6 +88,10 @@ class PeerLink:
         """Failure domain that the peer named in its last handshake; empty if there was none."""
         self.claim: peer_pb2.Claim | None = None
         """The peer's last description of its log; None if the peer runs an earlier release."""
+        self.profile: peer_pb2.Profile | None = None
+        """The peer's last profile, which stays while the peer is down; None if it has sent none."""
+        self.profile_at = 0.0
+        """When that profile arrived, by the clock of the event loop."""
         self._urgent: deque[Message] = deque()
         self._bulk: deque[Message] = deque()
         self._stream: PeerStream | None = None

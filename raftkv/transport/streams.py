@@ -36,6 +36,7 @@ from raftkv.transport.link import PeerLink, Pieces
 from raftkv.transport.pace import Pace
 from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
+from raftkv.version import PROFILES
 
 log = logging.getLogger("raftkv.transport")
 
@@ -63,6 +64,7 @@ class Streams:
         on_dead: called when the process of a peer has ended.
         start: starts a background task.
         dial_wait_s: timeout for opening a connection.
+        profile: returns this member's profile, which is sent with each claim.
     """
 
     def __init__(
@@ -78,6 +80,7 @@ class Streams:
         start: Callable[[Coroutine[Any, Any, None], str], asyncio.Task[None]],
         tls: ClientContext | None = None,
         dial_wait_s: float = DIAL_WAIT_S,
+        profile: Callable[[], peer_pb2.Profile | None] = lambda: None,
     ) -> None:
         self._node_id = node_id
         self._links = links
@@ -91,6 +94,7 @@ class Streams:
         self._on_dead = on_dead
         self._start = start
         self._tls = tls
+        self._profile = profile
         self._dial_wait_s = dial_wait_s
         self._redial_signal: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Resolved by `redial_now`."""
@@ -234,6 +238,8 @@ class Streams:
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
         link.zone = hello.zone
+        if link.version_known < PROFILES:  # An upgrade might have been undone.
+            link.profile = None
         link.claim = hello.claim if hello.HasField("claim") else None
         self.announce([link])  # The logs might have changed during the handshake.
         self._report(PeerConnected(link.node))
@@ -253,7 +259,7 @@ class Streams:
         """Send this member's claim (the description of its log) to these peers. If a peer's last claim conflicts with
         this member's log, close its stream instead.
         """
-        frame = peer_pb2.Frame(claim=self._histories.claim(is_short=True)).SerializeToString()
+        frame = peer_pb2.Frame(claim=self._histories.claim(is_short=True), profile=self._profile()).SerializeToString()
         for link in links:
             if link.stream is not None and self._compare(link, link.stream) and link.claim is not None:
                 link.stream.send(frame)
@@ -312,6 +318,8 @@ class Streams:
             link.claim = frame.claim
             if not self._compare(link, stream):
                 return []
+        if frame.HasField("profile"):
+            link.profile, link.profile_at = frame.profile, asyncio.get_running_loop().time()
         if frame.HasField("load"):
             load = frame.load
             self._report(PeerLoad(link.node, load.backlog_ms / 1000, load.strain_percent / 100, load.member))

@@ -60,6 +60,7 @@ class PeerTransport:
         verify_snapshot: checks a received file on another thread, and raises CorruptionError if it is damaged.
         tls: settings for https:// URLs.
         election_timeout_s: the configured election timeout. A long one extends the timeout for connecting.
+        profile: returns this member's limits, flags and clock for its peers.
     """
 
     def __init__(
@@ -80,6 +81,7 @@ class PeerTransport:
         tls: Tls | None = None,
         cluster_version: Callable[[], int] = lambda: 1,
         election_timeout_s: float = 0.0,
+        profile: Callable[[], peer_pb2.Profile | None] = lambda: None,
     ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -127,6 +129,7 @@ class PeerTransport:
             start=self._start,
             tls=self.client_context,
             dial_wait_s=self._dial_wait_s,
+            profile=profile,
         )
         self._served = self._rpcs(rpcs)
         self._listener: Listener | None = None
@@ -288,6 +291,18 @@ class PeerTransport:
     def zones(self) -> dict[NodeId, str]:
         """Return the failure domain of each peer that has named one."""
         return {node: link.zone for node, link in self._links.items() if link.zone}
+
+    def profiles(self) -> dict[NodeId, peer_pb2.Profile]:
+        """Return the last profile of each peer that has sent one."""
+        return {node: link.profile for node, link in self._links.items() if link.profile is not None}
+
+    def wall_clocks_ms(self) -> dict[NodeId, int]:
+        """Return the time that the wall clock of each such peer shows now, unless it was set after its last profile."""
+        now = asyncio.get_running_loop().time()
+        return {
+            node: profile.wall_ms + int(1000 * (now - self._links[node].profile_at))
+            for node, profile in self.profiles().items()
+        }
 
     def measured(self) -> dict[NodeId, TcpInfo]:
         """Return the TCP statistics of each connected peer."""

@@ -6,7 +6,9 @@
 With `--limit-history`, a second plan compacts whenever the database has grown towards its quota, or towards
 the end of a disk that is smaller. etcd has no such plan.
 
-Only the leader compacts. In the mode `periodic`, every node records the store's revision ten times between two
+Only the leader compacts, by the flags and limits of a quorum (`raftkv.server.profiles`).
+
+In the mode `periodic`, every node records the store's revision ten times between two
 compactions. A new leader reads from the store which revision was compacted last, and continues from there. A node loses
 its list of past revisions when it restarts. If all nodes restart, a compaction can therefore be late by up to one
 retention time.
@@ -20,13 +22,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import islice
 from math import inf
 from typing import Protocol
 
-from raftkv.config import ServerConfig
 from raftkv.errors import Compacted, RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
@@ -34,7 +37,10 @@ from raftkv.raft import RoleName
 from raftkv.server.background.space import CLEAR_AT
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
+from raftkv.server.capacity import Capacity
+from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
+from raftkv.state.machine import StateMachine
 
 log = logging.getLogger("raftkv.server")
 
@@ -43,6 +49,9 @@ BY_REVISION_S = 300.0
 LOOKS = 10
 """Number of times that a node records the store's revision between two compactions."""
 CHANGE_S = 5.0
+FLAGS_LOOK_S = 1.0
+EARLY_S = 0.002
+"""A timer can fire this much before its time."""
 BY_SIZE_S = 0.25
 GROWTH_SHARE = 1 / 8
 """Fraction of the free space below the quota that the database may fill between two compactions."""
@@ -120,7 +129,7 @@ class ByRevision:
 
 class BySize:
     """Plans compactions that keep the history from filling the quota. `in_use` returns the size of the database at its
-    last commit, and `room` the size to which its disk lets it grow, in bytes.
+    last commit, and `limit` the size to which it can grow, in bytes.
 
     The size does not show how much of the database is history. The plan therefore measures the growth since the last
     compaction, and removes the older half of the revisions when the growth has used a share of the free space. The
@@ -129,9 +138,8 @@ class BySize:
 
     look_s = BY_SIZE_S
 
-    def __init__(self, quota_bytes: int, in_use: Callable[[], int], room: Callable[[], float] = lambda: inf) -> None:
-        self._quota_bytes = quota_bytes
-        self._room = room
+    def __init__(self, limit: Callable[[], float], in_use: Callable[[], int]) -> None:
+        self._limit = limit
         self._in_use = in_use
         self._last_bytes = in_use()
         self._least_bytes = 0
@@ -148,7 +156,7 @@ class BySize:
             return 0
         # The alarm NOSPACE is cleared only below this size. At or above it, all history is compacted even if the
         # database has stopped growing. Otherwise, deleted keys would keep their space, and the alarm would never end.
-        full_bytes = CLEAR_AT * min(self._quota_bytes, self._room())
+        full_bytes = CLEAR_AT * self._limit()
         if size + COMMITS_AHEAD * commit_bytes >= full_bytes:
             return revision
         if size - self._least_bytes >= GROWTH_SHARE * (full_bytes - self._least_bytes):
@@ -159,16 +167,53 @@ class BySize:
         pass
 
 
-def compaction_plans(
-    config: ServerConfig, *, in_use: Callable[[], int], room: Callable[[], float] = lambda: inf
-) -> list[Plan]:
-    """Return the compaction plans that the node's flags ask for. See `BySize` for the arguments."""
-    plans: list[Plan] = [BySize(config.quota_backend_bytes, in_use, room)] if config.limit_history else []
-    if config.auto_compaction_revisions:
-        plans.append(ByRevision(config.auto_compaction_revisions))
-    elif config.auto_compaction_s or config.limit_history:
-        plans.append(Periodic(config.auto_compaction_s or HOUR_S))
-    return plans
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The history that the cluster keeps. Infinity means no limit."""
+
+    seconds: float = inf
+    revisions: float = inf
+    is_by_size: bool = False
+
+    @staticmethod
+    def of(profiles: Profiles) -> Retention:
+        return Retention(
+            profiles.agreed(lambda one: one.retention_s),
+            profiles.agreed(lambda one: one.retention_revisions),
+            not profiles.agreed(lambda one: not one.limits_history),
+        )
+
+    def plans(self, *, limit: Callable[[], float], in_use: Callable[[], int]) -> list[Plan]:
+        """See `BySize` for the arguments."""
+        plans: list[Plan] = [BySize(limit, in_use)] if self.is_by_size else []
+        if self.revisions < inf:
+            plans.append(ByRevision(int(self.revisions)))
+        if self.seconds < inf:
+            plans.append(Periodic(self.seconds))
+        return plans
+
+
+async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles, capacity: Capacity) -> None:
+    """Follow the plans of the cluster's retention until the node stops. They begin again if the retention changes."""
+    retention = Retention()
+    due_at: dict[AutoCompaction, float] = {}
+
+    def revisions() -> tuple[int, int]:
+        return machine.revision, machine.compact_revision
+
+    while not node.stopped.done():
+        if (agreed := Retention.of(profiles)) != retention:
+            retention = agreed
+            plans = retention.plans(
+                limit=lambda: min(capacity.limit_bytes, capacity.room_bytes), in_use=lambda: machine.bytes_in_use
+            )
+            due_at = {AutoCompaction(node, plan, revisions=revisions, clock=time.monotonic): -inf for plan in plans}
+        now_s = time.monotonic()
+        for compaction, at_s in due_at.items():
+            if at_s <= now_s + EARLY_S:
+                await compaction.look()
+                due_at[compaction] = time.monotonic() + compaction.look_s
+        await asyncio.sleep(min([now_s + FLAGS_LOOK_S, *due_at.values()]) - time.monotonic())
 
 
 class AutoCompaction:
@@ -184,12 +229,7 @@ class AutoCompaction:
         self._plan = plan
         self._revisions = revisions
         self._clock = clock
-
-    async def run(self) -> None:
-        """Check regularly whether a compaction is due, until the node stops."""
-        while not self._node.stopped.done():
-            await self.look()
-            await asyncio.sleep(self._plan.look_s)
+        self.look_s = plan.look_s
 
     async def look(self) -> None:
         """Compact the history if this node is the leader and a compaction is due."""

@@ -1,109 +1,125 @@
-"""Raises the alarm NOSPACE when this node's database exceeds its quota, and clears it well below the quota.
+"""The leader raises the alarm NOSPACE when the database exceeds the cluster's limit (`raftkv.server.capacity`), and
+clears it well below the limit.
 
-A node over its quota refuses new data from its own clients at once (`calls/limits.py`). The alarm makes the other nodes
-refuse new data, too, because every node stores every write. In etcd, only an operator ends the alarm. Here it ends when
-deletes and a compaction have freed enough space. If an operator disarms it while the database exceeds the quota, it is
-raised again.
+The leader itself refuses new data at once (`calls/limits.py`), and the alarm makes the other nodes refuse it, too. In
+etcd, any member raises the alarm, and only an operator ends it. Here it ends when deletes and a compaction have freed
+enough space. If an operator disarms it while the database exceeds the limit, it is raised again.
 
-Each member clears only its own alarm. The leader clears those of removed members, and the NOSPACE alarms of members
-that have been gone for long. A member that returns raises its alarm again if necessary.
+A member of an earlier release raises and clears an alarm of its own, which the leader leaves alone while that member is
+connected. The leader also clears all automatic alarms of removed members.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
-from raftkv.config import REPLACE_AFTER_S
 from raftkv.errors import RequestError
+from raftkv.memory_limit import WARN_AT, index_bytes_max
 from raftkv.node import Node
-from raftkv.node.health.health import Severity
-from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
+from raftkv.server.capacity import Capacity
+from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
-from raftkv.state.machine import Alarms
+from raftkv.state.machine import StateMachine
 
 log = logging.getLogger("raftkv.server")
 
 LOOK_S = 0.5
 """Interval between two checks. The size changes only with a commit, about once a second."""
+NEAR_LOOK_S = 0.05
+"""The interval at a leader whose database is half full, because followers accept new data until the alarm."""
 CHANGE_S = 5.0
 CLEAR_AT = 0.9
-"""Fraction of the quota at which the alarm is cleared. Just below the quota, the next put could raise it again."""
+"""Fraction of the limit at which the alarm is cleared. Just below the limit, the next put could raise it again."""
 
 ACTIVATE, DEACTIVATE = rpc_pb2.AlarmRequest.ACTIVATE, rpc_pb2.AlarmRequest.DEACTIVATE
 
 
 class SpaceAlarm:
-    """Raises and clears the NOSPACE alarm of one node. `in_use` returns the size of the database in bytes, without free
-    pages. `alarms` returns the active alarms of the cluster. `watch` measures how long members have been gone.
+    """Raises and clears the alarm NOSPACE, and warns if this member is too small. `connected` returns the peers that
+    are connected.
     """
 
     def __init__(
         self,
         node: Node,
+        machine: StateMachine,
+        capacity: Capacity,
+        profiles: Profiles,
         *,
-        quota_bytes: int,
-        in_use: Callable[[], int],
-        alarms: Callable[[], Alarms],
-        watch: VoterWatch,
+        connected: Callable[[], Collection[NodeId]],
     ) -> None:
         self._node = node
-        self._quota_bytes = quota_bytes
-        self._in_use = in_use
-        self._alarms = alarms
-        self._watch = watch
+        self._machine = machine
+        self._capacity = capacity
+        self._profiles = profiles
+        self._connected = connected
+        self._warned: set[str] = set()
 
     async def run(self) -> None:
         """Check the size of the database regularly until the node stops."""
         while not self._node.stopped.done():
+            self._capacity.look()
+            self.warn()
             for request in self.changes():
                 command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
                 try:
                     await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
                 except RequestError as error:
                     log.debug("the alarm %s cannot be changed yet: %s", request, error)
-            await asyncio.sleep(LOOK_S)
+            is_near = self._node.raft.role is RoleName.LEADER and 0.5 < self._capacity.share <= 1
+            await asyncio.sleep(NEAR_LOOK_S if is_near else LOOK_S)
 
     def changes(self) -> Iterator[rpc_pb2.AlarmRequest]:
         """Yield the requests that must be sent now to raise or clear alarms."""
-        node_id, in_use = self._node.raft.node_id, self._in_use()
-        own = next((one for one in self._alarms() if (one.kind, one.member) == (rpc_pb2.NOSPACE, node_id)), None)
-        if own is None and in_use > self._quota_bytes:
-            log.warning("the database exceeds its quota: %d of %d bytes", in_use, self._quota_bytes)
-            yield rpc_pb2.AlarmRequest(action=ACTIVATE, memberID=node_id, alarm=rpc_pb2.NOSPACE)
-        if own is not None and own.by_itself and in_use < CLEAR_AT * self._quota_bytes:
-            log.info("the database is below its quota again: %d of %d bytes", in_use, self._quota_bytes)
-            yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=node_id, alarm=rpc_pb2.NOSPACE)
-        if self._node.raft.role is RoleName.LEADER:
-            yield from self._abandoned()
+        raft, alarms, share = self._node.raft, self._machine.records.alarms, self._capacity.share
+        # A new leader first applies the entries of earlier terms.
+        leads = raft.role is RoleName.LEADER and self._machine.applied_term == raft.term
+        if leads and share > 1 and not any(one.kind == rpc_pb2.NOSPACE for one in alarms):
+            log.warning("new data is refused: %s", self._cause())
+            yield rpc_pb2.AlarmRequest(action=ACTIVATE, memberID=raft.node_id, alarm=rpc_pb2.NOSPACE)
+        for alarm in alarms:
+            earlier = set(self._connected()) - self._profiles.peers().keys()
+            is_ours = alarm.member not in earlier if leads else alarm.member == raft.node_id and raft.leader in earlier
+            has_room = alarm.kind == rpc_pb2.NOSPACE and share < CLEAR_AT
+            is_removed = all(alarm.member != one.ID for one in self._node.members)
+            if alarm.by_itself and is_ours and (has_room or is_removed):
+                why = "the database is below its limit again" if has_room else "this member was removed"
+                log.info("clearing the alarm of %s: %s", self._node.name_of(alarm.member), why)
+                yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=alarm.member, alarm=alarm.message().alarm)
 
-    def _abandoned(self) -> Iterator[rpc_pb2.AlarmRequest]:
-        """Yield the requests that clear the alarms of members that cannot clear them any more.
+    def _cause(self) -> str:
+        in_use, quota = self._machine.bytes_in_use, self._capacity.quota_bytes
+        if in_use > quota:
+            return f"the database exceeds its quota: {in_use} of {quota} bytes"
+        return f"{self._memory_use(self._capacity.memory_bytes)}, and no quorum of the voters has more"
 
-        The CORRUPT alarm of a missing member stays, because the member would return with the same wrong data.
-        """
-        members = {member.ID for member in self._node.members}
-        for one in self._alarms():
-            is_abandoned = one.member not in members or (one.kind == rpc_pb2.NOSPACE and self._is_lost(one.member))
-            if one.by_itself and is_abandoned:
-                log.info(
-                    "clearing the alarm of %s, which was removed or is unreachable", self._node.name_of(one.member)
-                )
-                yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=one.member, alarm=one.message().alarm)
+    def warn(self) -> None:
+        """Log a warning when the database approaches this member's memory, or only exceeds this member's quota."""
+        own, machine = self._profiles.own(), self._machine
+        if self._has_crossed("memory", machine.index_bytes / (WARN_AT * index_bytes_max(own.memory_bytes))):
+            log.warning(
+                "%s; give this member more memory, or delete keys and compact", self._memory_use(own.memory_bytes)
+            )
+        quota = self._capacity.quota_bytes
+        if own.quota_bytes < quota and self._has_crossed("quota", machine.bytes_in_use / own.quota_bytes):
+            log.warning("--quota-backend-bytes %d is ignored: a quorum of the voters allows %d", own.quota_bytes, quota)
 
-    def _is_lost(self, member: NodeId) -> bool:
-        """Whether a member has been gone for `--replace-after`, or for that flag's default if the default is shorter or
-        replacement is off. The cap keeps a missing member's alarm from blocking puts for a long time.
-        """
-        limit_s = min(self._watch.replace_after_s or REPLACE_AFTER_S, REPLACE_AFTER_S)
-        if self._watch.gone_s.get(member, 0.0) < limit_s:
+    def _has_crossed(self, limit: str, share: float) -> bool:
+        """Return whether a limit is exceeded for the first time since the use was well below it."""
+        if share < CLEAR_AT:
+            self._warned.discard(limit)
+        if share <= 1 or limit in self._warned:
             return False
-        # A member whose disk is almost full counts as gone, but it still applies entries and would raise the alarm again.
-        follower = self._node.raft.status().followers.get(member)
-        return not (follower is not None and follower.recent_active and follower.severity == Severity.FULL)
+        self._warned.add(limit)
+        return True
+
+    def _memory_use(self, memory_bytes: int) -> str:
+        sizes = f"{self._machine.index_bytes >> 20:,} of the {index_bytes_max(memory_bytes) >> 20:,} MiB"
+        return f"the index uses {sizes} that a memory limit of {memory_bytes >> 20:,} MiB allows"

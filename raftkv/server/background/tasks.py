@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
-from math import inf
 from typing import Any, cast
 
 from raftkv.disk import PinnedDirectory
 from raftkv.errors import NO_LEADER, Outcome, Unavailable
 from raftkv.pb import paths, rpc_pb2
 from raftkv.raft.types import NodeId
-from raftkv.server.background.compaction import AutoCompaction, compaction_plans
+from raftkv.server.background.compaction import keep_compacting
 from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.background.memory import keep_giving_back
 from raftkv.server.background.publish import publish
@@ -71,26 +69,8 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "users", services.gate.keep_users_fresh()
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
-    machine.has_spare_space = partial(_has_spare_space, parts)
-    for plan in compaction_plans(config, in_use=lambda: machine.bytes_in_use, room=partial(_room_bytes, parts)):
-        compaction = AutoCompaction(
-            node, plan, revisions=lambda: (machine.revision, machine.compact_revision), clock=time.monotonic
-        )
-        yield "compaction", compaction.run()
-
-
-def _room_bytes(parts: Parts) -> float:
-    """Return the size to which the database can grow before the disk counts as almost full."""
-    free_bytes = parts.space.free_bytes
-    if not free_bytes:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
-        return inf
-    return parts.machine.bytes_on_disk + max(0, free_bytes - parts.config.watchdog_disk_free_bytes)
-
-
-def _has_spare_space(parts: Parts) -> bool:
-    """Whether the database could double within its quota and its disk."""
-    limit_bytes = min(parts.config.quota_backend_bytes, _room_bytes(parts))
-    return bool(parts.space.free_bytes) and 2 * parts.machine.bytes_in_use < limit_bytes
+    machine.has_spare_space = lambda: parts.capacity.has_spare_space
+    yield "compaction", keep_compacting(node, machine, parts.profiles, parts.capacity)
 
 
 def _all_connected(parts: Parts) -> bool:
@@ -114,10 +94,10 @@ async def _watch_directory(directory: PinnedDirectory) -> None:
 def _space_alarm(parts: Parts) -> SpaceAlarm:
     return SpaceAlarm(
         parts.node,
-        quota_bytes=parts.config.quota_backend_bytes,
-        in_use=lambda: parts.machine.bytes_in_use,
-        alarms=lambda: parts.machine.records.alarms,
-        watch=parts.voters.watch,
+        parts.machine,
+        parts.capacity,
+        parts.profiles,
+        connected=lambda: connected_peers(parts.transport),
     )
 
 

@@ -34,8 +34,8 @@ class ClusterVersion:
     Args:
         present: returns the cluster version that this node has applied.
         peers: returns the connected peers, and the highest version that each supports.
-        wait_s: time for which all members must support a higher version before it is used, so that they can still
-            return to an older program. A new cluster does not wait.
+        wait_s: returns the time for which all members must support a higher version before it is used, so that they
+            can still return to an older program. A new cluster does not wait.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class ClusterVersion:
         *,
         present: Callable[[], int],
         peers: Callable[[], Mapping[NodeId, int]],
-        wait_s: float = 0.0,
+        wait_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self._node = node
         self._present = present
@@ -92,7 +92,7 @@ class ClusterVersion:
         now = asyncio.get_running_loop().time()
         if self._supported_since is None:
             self._supported_since = now
-        return present == FIRST_VERSION or now - self._supported_since >= self._wait_s
+        return present == FIRST_VERSION or now - self._supported_since >= self._wait_s()
 
     def older(self) -> list[str]:
         """Return the members that are not known to support the highest cluster version, such as disconnected ones."""

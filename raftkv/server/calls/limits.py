@@ -38,7 +38,8 @@ OPERATION_WEIGHT: Final = 2
 class Limits:
     request_bytes_max: int
     txn_ops_max: int
-    quota_bytes: int
+    is_full: Callable[[int], bool] = lambda _: False
+    """See `Capacity.is_full`."""
     alarms: Callable[[], Alarms] = tuple
     """Returns the active alarms of all members, according to this node's applied state."""
     is_undecided: Callable[[int], bool] = lambda _: False
@@ -58,7 +59,7 @@ class Limits:
         Raises:
             InvalidArgument: the request is malformed or too large.
             DataLoss: the command writes, although the data of a member differs from that of the others.
-            ResourceExhausted: the command might add data, although a member's database exceeds its quota.
+            ResourceExhausted: the command might add data, although the database is full.
             Unavailable: see `check_keys`.
         """
         operation = command.WhichOneof("operation")
@@ -75,7 +76,7 @@ class Limits:
 
     def admits(self, size: int, node: Node) -> bool:
         """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
-        return size <= self.request_bytes_max and node.bytes_in_use <= self.quota_bytes and not self.alarms()
+        return size <= self.request_bytes_max and not self.is_full(node.bytes_in_use) and not self.alarms()
 
     def check_size(self, size: int) -> None:
         """Raises InvalidArgument if the command is too large."""
@@ -95,7 +96,7 @@ class Limits:
     def check_room(self, node: Node) -> None:
         """Check whether a write is allowed to add data to the database.
 
-        This node refuses new data as soon as its own database exceeds the quota. It also raises the alarm NOSPACE
+        The leader refuses new data as soon as its database exceeds the limit. It also raises the alarm NOSPACE
         (`space`), which makes the others refuse.
 
         Raises:
@@ -104,7 +105,7 @@ class Limits:
         alarms = self.alarms()
         if alarms:  # Usually, there are no alarms, and the check can be skipped.
             self.check_sound()
-        if node.bytes_in_use > self.quota_bytes or (alarms and self._is_on(rpc_pb2.NOSPACE)):
+        if self.is_full(node.bytes_in_use) or (alarms and self._is_on(rpc_pb2.NOSPACE)):
             raise ResourceExhausted(NO_SPACE)
 
     def check_sound(self) -> None:

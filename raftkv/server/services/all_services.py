@@ -60,11 +60,11 @@ class AllServices:
         limits = Limits(
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
-            quota_bytes=config.quota_backend_bytes,
+            is_full=parts.capacity.is_full,
             alarms=lambda: machine.records.alarms,
             is_undecided=parts.versions.is_undecided,
         )
-        maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=config.quota_backend_bytes)
+        maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=lambda: parts.capacity.quota_bytes)
         turns = LongReadLimit(lambda: self._batches.untaken_bytes + untaken_bytes())
         self._store = StoreService(node, limits, turns, gate.audit)
         hold_s = HOLD_BASE_S + 2 * max(config.election_timeout_ms / 1000, HOLD_ELECTION_MIN_S)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
@@ -40,7 +40,7 @@ HAND_OVER_S = 1.5
 class MaintenanceService:
     """Implements methods for this node only, except for Alarm and MoveLeader, which affect the whole cluster."""
 
-    def __init__(self, node: Node, snapshot_dir: Path, *, quota_bytes: int = 0) -> None:
+    def __init__(self, node: Node, snapshot_dir: Path, *, quota_bytes: Callable[[], int] = lambda: 0) -> None:
         self._node = node
         self._quota_bytes = quota_bytes
         self._snapshots = SnapshotStreams(node, snapshot_dir)
@@ -90,7 +90,7 @@ class MaintenanceService:
             # etcd 3.6 has added the fields `storageVersion`, `dbSizeQuota` and `downgradeInfo`, which its etcdctl
             # shows.
             storageVersion=etcd_storage_version(version),
-            dbSizeQuota=self._quota_bytes,
+            dbSizeQuota=self._quota_bytes(),
             downgradeInfo=rpc_pb2.DowngradeInfo(),
             raftkvVersion=__version__,
             clusterVersion=version,

@@ -1,6 +1,6 @@
 """Alarms: problems of one member that affect the whole cluster. They are raised and cleared through the log.
 
-    NOSPACE   a member's database exceeds its quota: the cluster rejects writes that add data
+    NOSPACE   the database exceeds the cluster's limit: the cluster rejects writes that add data
     CORRUPT   a member's data differs from that of the others: the cluster rejects all writes
 
 All alarms share one record. `raftkv.server` detects the problems, raises the alarms, and rejects requests.

@@ -88,7 +88,7 @@ class StateMachine:
         self._judge = ReadJudge(self._store, lambda: self.records.users)
         self.leases = LeaseReads(self._store, check=self._judge.check_leases)
         """Answers requests about leases."""
-        self._use = Use(0, 0, 0)
+        self._use = Use(0, 0, 0, 0)
         self._unflushed = Unflushed(limits, clock)
         self._compaction_pace = CompactionPace(limits.compact_records)
         self._round_after: int | None = None
@@ -227,6 +227,11 @@ class StateMachine:
     def bytes_in_use(self) -> int:
         """`bytes_on_disk` without free pages, at the last commit. The quota therefore limits the index, too."""
         return self._use.stored_bytes + self._use.memory_bytes
+
+    @property
+    def index_bytes(self) -> int:
+        """Estimated size of the index in memory at the last commit."""
+        return self._use.index_bytes
 
     @property
     def has_memory_index(self) -> bool:

@@ -26,19 +26,20 @@ from __future__ import annotations
 import os
 import socket
 import threading
-from collections.abc import Generator, Mapping
+from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
-from typing import Any
 
 import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
+from raftkv.memory_limit import memory_limit_bytes
 from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.lmdb_file import fetch
-from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
+from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
@@ -104,12 +105,14 @@ class Use:
     Attributes:
         stored_bytes: size of the pages in the data file.
         memory_bytes: size of the index, if it is in memory.
+        index_bytes: the same with an estimate of those additional pages.
         scattered_pages: estimated number of pages in the data file that operations change in random order, which are
             those of all databases except `revisions`.
     """
 
     stored_bytes: int
     memory_bytes: int
+    index_bytes: int
     scattered_pages: int
 
 
@@ -320,10 +323,10 @@ class Environment:
         if (long := self._long_keys) is not None:
             stored += long.index, long.order, long.lease_keys
         stats = [txn.stat(database) for database in stored]
-        in_memory = [] if memory is None else [memory.index, memory.long_index, memory.long_order]
         return Use(
-            stored_bytes=sum(map(_bytes_of, [*stats, txn.stat(self.revisions)])),
-            memory_bytes=sum(_bytes_of(index_txn.stat(database)) for database in in_memory),
+            stored_bytes=sum(map(bytes_of, [*stats, txn.stat(self.revisions)])),
+            memory_bytes=0 if memory is None else sum(map(bytes_of, memory.stats(index_txn))),
+            index_bytes=0 if memory is None else memory.estimate_bytes(index_txn),
             scattered_pages=sum(max(1, one["leaf_pages"], one["entries"] // VERSIONS_PER_PAGE_MIN) for one in stats),
         )
 
@@ -369,7 +372,12 @@ class Environment:
         return self._read_ahead
 
     def _fits_into_cache(self) -> bool:
-        return 2 * self.committed_bytes <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        return 2 * self.committed_bytes <= self._memory_limit_bytes
+
+    @cached_property
+    def _memory_limit_bytes(self) -> int:
+        """A cgroup's limit includes the kernel's cache."""
+        return memory_limit_bytes()
 
     def fetch_file(self) -> None:
         """Bring the data file into the kernel's cache, before a reader would fetch all of it page by page. The reader
@@ -421,11 +429,6 @@ class Environment:
             self._env.close()
             if self.memory is not None:
                 self.memory.env.close()
-
-
-def _bytes_of(stat: Mapping[str, Any]) -> int:
-    size: int = stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
-    return size
 
 
 def _open(path: Path, map_bytes: int) -> lmdb.Environment:

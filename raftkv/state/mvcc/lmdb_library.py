@@ -6,6 +6,7 @@ import errno
 import os
 import struct
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -53,6 +54,12 @@ def check_host() -> None:
             "this build of py-lmdb uses the system's LMDB, which cannot copy a state that changes; allowed: a build with its own "
             "LMDB, from pip install --force-reinstall --only-binary lmdb lmdb"
         )
+
+
+def bytes_of(stat: Mapping[str, Any]) -> int:
+    """Return the size of a database from its statistics."""
+    size: int = stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
+    return size
 
 
 class lmdb_errors:  # noqa: N801 - used like a function

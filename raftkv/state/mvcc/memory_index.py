@@ -10,17 +10,17 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from zlib import crc32
 
 import lmdb
 
 from raftkv.disk import disk_errors
 from raftkv.pb.mvcc_pb2 import KeyValue
-from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, lmdb_errors
+from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
 from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
@@ -29,6 +29,8 @@ MAP_FACTOR: Final = 8
 """The map is this many times as large as the data. The index of empty values is three times as large as they are, and
 its free pages can double this, so the map of the data file is full first.
 """
+VERSION_BYTES: Final = 100
+"""The space of one version of a key that has many, in pages that are half full."""
 _NAMES: Final = ("index", "index-lock")
 _MAP_NAME: Final = "/memfd:raftkv-index (deleted)"
 """The name that Linux gives to the map of the first file of `_nameless_files`."""
@@ -113,6 +115,13 @@ class MemoryIndex:
         txn, self._txn = self._txn, None
         if txn is not None:
             txn.abort()
+
+    def stats(self, txn: lmdb.Transaction[bytes]) -> list[Mapping[str, Any]]:
+        return [txn.stat(database) for database in (self.index, self.long_index, self.long_order)]
+
+    def estimate_bytes(self, txn: lmdb.Transaction[bytes]) -> int:
+        """Estimate the size without free pages. LMDB's statistics lack the pages of keys that have many versions."""
+        return sum(max(bytes_of(one), VERSION_BYTES * one["entries"]) for one in self.stats(txn))
 
     def grow_for(self, data_bytes: int) -> None:
         """Make the map large enough for a data file of this size. No reader may be open, and no cursor in use."""

@@ -11,8 +11,10 @@ import raftkv
 from raftkv.config import ServerConfig
 from raftkv.errors import Compacted
 from raftkv.lab.cluster import LocalCluster
-from raftkv.server.background.compaction import AutoCompaction, ByRevision, BySize, Periodic, Plan, compaction_plans
+from raftkv.server.background.compaction import AutoCompaction, ByRevision, BySize, Periodic, Plan, Retention
+from raftkv.server.profiles import profile_of
 from tests.node.support import member
+from tests.server.profiles import profiles_of
 from tests.support import wait_for
 
 HOUR = 3600
@@ -83,7 +85,7 @@ QUOTA = 10_000
 def sizes_and_histories(*, live: int, growth: int, history: int = 0) -> list[tuple[int, int]]:
     """The largest size and the smallest history of each commit, in a store in which each revision takes one byte."""
     revision, compacted, size, found = history, 0, live + history, []
-    plan = BySize(QUOTA, lambda: size)
+    plan = BySize(lambda: QUOTA, lambda: size)
     for _ in range(5000):
         compacted = plan.due(0, revision, compacted, leads=True) or compacted
         revision += growth
@@ -105,7 +107,7 @@ def test_compaction_by_size_keeps_recent_history_while_there_is_room(live: int) 
 
 @pytest.mark.parametrize("size", [9500, 12_000])
 def test_compaction_by_size_frees_deleted_keys_of_a_full_database_that_does_not_grow(size: int) -> None:
-    plan = BySize(QUOTA, lambda: size)
+    plan = BySize(lambda: QUOTA, lambda: size)
 
     targets = [plan.due(0, revision, compacted, leads=True) for revision, compacted in ((7, -1), (7, 7), (8, 7))]
 
@@ -114,22 +116,44 @@ def test_compaction_by_size_frees_deleted_keys_of_a_full_database_that_does_not_
 
 @pytest.mark.parametrize(("room", "target"), [(10 * QUOTA, 0), (2000, 200), (500, 300)])
 def test_compaction_by_size_also_keeps_the_database_within_a_small_disk(room: int, target: int) -> None:
-    assert BySize(QUOTA, lambda: 500, lambda: room).due(0, 300, 100, leads=True) == target
+    assert BySize(lambda: min(QUOTA, room), lambda: 500).due(0, 300, 100, leads=True) == target
 
 
 def test_compaction_by_size_counts_the_history_from_before_a_restart() -> None:
-    assert BySize(QUOTA, lambda: 5000).due(0, 300, 100, leads=True) == 200
+    assert BySize(lambda: QUOTA, lambda: 5000).due(0, 300, 100, leads=True) == 200
 
 
 def test_a_node_compacts_only_if_a_flag_asks_for_it(tmp_path: Path) -> None:
     def plans(config: ServerConfig) -> list[type]:
-        return [type(plan) for plan in compaction_plans(config, in_use=lambda: 0)]
+        retention = Retention.of(profiles_of(profile_of(config)))
+        return [type(plan) for plan in retention.plans(limit=lambda: QUOTA, in_use=lambda: 0)]
 
     default = ServerConfig(data_dir=tmp_path)
 
     assert plans(default) == []
     assert plans(replace(default, limit_history=True)) == [BySize, Periodic]
     assert plans(replace(default, limit_history=True, auto_compaction_revisions=5)) == [BySize, ByRevision]
+
+
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [
+        ([{"auto_compaction_s": 1}, {}, {}], Retention()),
+        ([{"limit_history": True}, {}, None], Retention()),
+        ([{"auto_compaction_revisions": 1}, {"auto_compaction_s": 60}, {"auto_compaction_s": 60}], Retention(60)),
+        ([{"auto_compaction_s": 1}, {"auto_compaction_s": 60}, {"auto_compaction_s": 90}], Retention(60)),
+        ([{}, {"limit_history": True}, {"limit_history": True}], Retention(HOUR, is_by_size=True)),
+        ([{"auto_compaction_s": 1}, {}], Retention(1)),
+        ([{"auto_compaction_s": 1}, None, None], Retention(1)),
+    ],
+    ids=["alone", "one unknown", "other mode", "all differ", "forgotten", "pair", "earlier releases"],
+)
+def test_a_quorum_overrules_the_compaction_flags_of_the_leader(
+    tmp_path: Path, flags: list, expected: Retention
+) -> None:
+    voters = (None if one is None else profile_of(ServerConfig(data_dir=tmp_path, **one)) for one in flags)
+
+    assert Retention.of(profiles_of(*voters)) == expected
 
 
 async def test_only_the_leader_runs_automatic_compaction(tmp_path: Path) -> None:

@@ -36,7 +36,7 @@ class Leader:
 
 
 def versions_of(leader: Any) -> ClusterVersion:
-    return ClusterVersion(leader, present=lambda: leader.version, peers=dict, wait_s=DAY_S)
+    return ClusterVersion(leader, present=lambda: leader.version, peers=dict, wait_s=lambda: DAY_S)
 
 
 async def test_an_upgraded_cluster_keeps_its_version_until_the_time_to_go_back_is_over(

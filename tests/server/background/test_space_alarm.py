@@ -1,67 +1,123 @@
-"""The leader clears the NOSPACE alarm of a member that cannot clear it any more."""
+"""New data is refused when a quorum of the voters is too small for it, and not because of a minority."""
 
 from __future__ import annotations
 
+from math import inf
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from raftkv.node.health.health import Severity
-from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb import rpc_pb2
-from raftkv.pb.settings_pb2 import ClusterSettings
-from raftkv.server.background.space import DEACTIVATE, SpaceAlarm
+from raftkv.raft import RoleName
+from raftkv.server.background.space import ACTIVATE, DEACTIVATE, SpaceAlarm
+from raftkv.server.capacity import Capacity
+from raftkv.server.profiles import Profiles
 from raftkv.state.machine.alarms import Alarm
-from tests.raft.cluster import Group, cluster, voters
+from tests.server.profiles import MIB, profiles_of, sized
 
+LARGE = sized()
 OF_N3 = Alarm(rpc_pb2.NOSPACE, 3, by_itself=True)
-AFTER_10_S = ClusterSettings(voters=3, replace_after_ms=10_000)
 
 
-def cleared(group: Group, *, after_s: float, settings: ClusterSettings = AFTER_10_S, alarm: Alarm = OF_N3) -> list[int]:
-    """The members whose alarms n1 clears, after the group has been in its present state for some time."""
-    raft = group.tick(100)[1]
-    watch = VoterWatch(raft, settings=lambda: settings, connected=lambda: group.up, zones=dict, now_s=0, step_s=after_s)
-    watch.look(after_s)
-    node: Any = SimpleNamespace(raft=raft, members=[rpc_pb2.Member(ID=one) for one in group.nodes], name_of=str)
-    space = SpaceAlarm(node, quota_bytes=100, in_use=lambda: 0, alarms=lambda: (alarm,), watch=watch)
-    return [request.memberID for request in space.changes() if request.action == DEACTIVATE]
+class First:
+    """The first member, whose database has 500 MiB, of which 200 are the index."""
+
+    def __init__(self, profiles: Profiles, *alarms: Alarm, leader: int = 1, connected: tuple = (2, 3)) -> None:
+        role = RoleName.LEADER if leader == 1 else RoleName.FOLLOWER
+        raft = SimpleNamespace(node_id=1, term=1, leader=leader, role=role)
+        members = [rpc_pb2.Member(ID=one) for one in (1, 2, 3)]
+        node: Any = SimpleNamespace(raft=raft, members=members, name_of=str)
+        machine: Any = SimpleNamespace(
+            bytes_in_use=500 * MIB, index_bytes=200 * MIB, applied_term=1, records=SimpleNamespace(alarms=alarms)
+        )
+        self.capacity = Capacity(node, machine, profiles)
+        self.capacity.look()
+        self.alarm = SpaceAlarm(node, machine, self.capacity, profiles, connected=lambda: connected)
+
+    def changes(self) -> list[tuple[int, int]]:
+        return [(one.action, one.memberID) for one in self.alarm.changes()]
 
 
+@pytest.mark.parametrize("small", [sized(400), sized(memory=512)], ids=["quota", "memory"])
 @pytest.mark.parametrize(
-    ("settings", "limit_s"),
+    ("sizes", "spares", "is_full"),
     [
-        (AFTER_10_S, 10),
-        (ClusterSettings(replace_after_ms=10_000), 10),
-        (ClusterSettings(), 300),
-        (ClusterSettings(voters=3, replace_after_ms=0), 300),
-        (ClusterSettings(voters=3, replace_after_ms=86_400_000), 300),
+        ("sLL", 0, False),
+        ("LsL", 0, False),
+        ("Lsss", 3, False),
+        ("ssLLL", 0, False),
+        ("Lss", 0, True),
+        ("Ls", 0, True),
+        ("sLL", 2, True),
     ],
-    ids=["spares", "no number of voters", "no settings", "no replacement", "late replacement"],
 )
-def test_the_nospace_alarm_of_a_dead_voter_ends_after_a_while(settings: ClusterSettings, limit_s: float) -> None:
-    group = cluster(3).elect(1).crash(3)
+def test_new_data_is_refused_only_if_no_quorum_can_hold_it(small: Any, sizes: str, spares: int, is_full: bool) -> None:
+    leader = First(profiles_of(*(small if one == "s" else LARGE for one in sizes), spares=spares))
 
-    assert cleared(group, after_s=limit_s - 1, settings=settings) == []
-    assert cleared(group, after_s=limit_s, settings=settings) == [3]
-
-
-def test_the_nospace_alarm_of_a_dead_learner_ends() -> None:
-    assert cleared(cluster(3, membership=voters(1, 2, learners=[3])).elect(1).crash(3), after_s=10) == [3]
+    assert (leader.capacity.is_full(500 * MIB), leader.changes()) == (is_full, [(ACTIVATE, 1)] if is_full else [])
 
 
-@pytest.mark.parametrize(("severity", "expected"), [(Severity.WELL, []), (Severity.FULL, []), (Severity.STUCK, [3])])
-def test_the_nospace_alarm_of_a_running_member_ends_only_if_it_is_stuck(severity: int, expected: list[int]) -> None:
-    group = cluster(3).elect(1)
+def test_a_voter_that_was_never_connected_is_not_assumed_to_have_enough_memory() -> None:
+    assert First(profiles_of(LARGE, sized(memory=512), None)).capacity.is_full(500 * MIB)
+    assert not First(profiles_of(LARGE, sized(400), None)).capacity.is_full(500 * MIB)
 
-    group[3].set_severity(severity)
 
-    assert cleared(group, after_s=10) == expected
+def test_a_follower_whose_database_is_too_large_refuses_nothing() -> None:
+    follower = First(profiles_of(*[sized(400)] * 3), leader=2)
+
+    assert (follower.capacity.is_full(500 * MIB), follower.changes()) == (False, [])
+
+
+@pytest.mark.parametrize(("quota", "expected"), [(400, []), (520, []), (600, [(DEACTIVATE, 3)])])
+def test_the_alarm_of_a_former_leader_ends_well_below_the_quota(quota: int, expected: list) -> None:
+    assert First(profiles_of(*[sized(quota)] * 3), OF_N3).changes() == expected
+
+
+def test_the_alarm_of_an_earlier_release_ends_as_soon_as_that_member_is_down() -> None:
+    profiles = profiles_of(LARGE, LARGE, None)
+
+    assert First(profiles, OF_N3).changes() == []
+    assert First(profiles, OF_N3, connected=(2,)).changes() == [(DEACTIVATE, 3)]
+
+
+def test_a_follower_clears_its_alarm_only_if_the_leader_runs_an_earlier_release() -> None:
+    profiles, own = profiles_of(LARGE, LARGE, None), Alarm(rpc_pb2.NOSPACE, 1, by_itself=True)
+
+    assert [First(profiles, own, leader=leader).changes() for leader in (2, 3)] == [[], [(DEACTIVATE, 1)]]
 
 
 @pytest.mark.parametrize(
     "alarm", [Alarm(rpc_pb2.CORRUPT, 3, by_itself=True), Alarm(rpc_pb2.NOSPACE, 3)], ids=["CORRUPT", "of a client"]
 )
 def test_other_alarms_of_a_dead_member_stay(alarm: Alarm) -> None:
-    assert cleared(cluster(3).elect(1).crash(3), after_s=1000, alarm=alarm) == []
+    assert First(profiles_of(LARGE, LARGE, LARGE), alarm, connected=(2,)).changes() == []
+
+
+@pytest.mark.parametrize(("own", "text"), [(sized(memory=768), "200 of the 256 MiB"), (sized(400), "is ignored")])
+def test_a_small_member_warns_once(caplog: pytest.LogCaptureFixture, own: Any, text: str) -> None:
+    follower = First(profiles_of(own, LARGE, LARGE), leader=2)
+
+    follower.alarm.warn()
+    follower.alarm.warn()
+
+    assert [text in line for line in caplog.messages] == [True]
+
+
+def test_the_full_disk_of_the_leader_does_not_limit_the_history() -> None:
+    assert First(profiles_of(sized(room=500), sized(room=9000), sized(room=8000))).capacity.room_bytes == 8000 * MIB
+
+
+@pytest.mark.parametrize(
+    ("quota", "memory", "room", "expected"),
+    [
+        (2000, 2000, 2000, True),
+        (1000, 2000, 2000, False),
+        (2000, 1000, 2000, False),
+        (2000, 2000, 1000, False),
+        (2000, 2000, inf, False),
+    ],
+    ids=["room", "half of the quota", "half of the memory", "half of the disk", "unknown disk"],
+)
+def test_a_database_has_spare_space_if_it_could_double(quota: int, memory: int, room: float, expected: bool) -> None:
+    assert First(profiles_of(sized(quota, memory=memory, room=room))).capacity.has_spare_space is expected

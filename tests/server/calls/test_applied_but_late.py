@@ -21,7 +21,7 @@ from tests.node.support import TIMEOUT_S, Member, member
 from tests.server.gates import by_nobody
 from tests.support import eventually, moved_clock
 
-LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30)
+LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
 
 
 def stands_still(this: Member) -> list[Any]:

@@ -47,9 +47,7 @@ async def answer_of(this: Member, call: Any) -> Any:
 
 async def write(this: Member, call: str) -> Any:
     """Call a method that an alarm blocks."""
-    limits = Limits(
-        request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30, alarms=lambda: this.machine.records.alarms
-    )
+    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, alarms=lambda: this.machine.records.alarms)
     put = rpc_pb2.PutRequest(key=b"key")
     if call == "lease":
         lease = LeaseService(this.node, limits, min_ttl_s=1, hold_s=TIMEOUT_S, election_timeout_s=1.0)

@@ -65,7 +65,7 @@ async def test_the_last_header_of_a_range_response_is_complete() -> None:
     async def read(job: Callable[[Any], Any], **_: Any) -> Any:
         return job(machine)
 
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30)
+    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
     service = KvService(node_with(read=read, read_local=read), limits, LongReadLimit())
 
     response = await service.range(rpc_pb2.RangeRequest(key=b"a", range_end=b"b"), Context(NOBODY, 1.0))

@@ -15,7 +15,7 @@ from raftkv.server.services.kv import KvService
 from tests.node.support import TIMEOUT_S, member
 from tests.server.gates import by_nobody
 
-LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30)
+LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
 COMPARE = rpc.Compare(key=b"key", target=rpc.Compare.CREATE, result=rpc.Compare.EQUAL, create_revision=0)
 
 

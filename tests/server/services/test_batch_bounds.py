@@ -23,7 +23,7 @@ from tests.node.support import TIMEOUT_S, Member, commands, member
 from tests.server.gates import by_nobody
 from tests.state.machine.support import compact, put
 
-LIMITS = Limits(request_bytes_max=1 << 21, txn_ops_max=128, quota_bytes=1 << 30)
+LIMITS = Limits(request_bytes_max=1 << 21, txn_ops_max=128)
 
 
 @pytest.fixture

@@ -277,7 +277,7 @@ def test_a_call_with_a_single_renewal_is_answered(servers: Servers) -> None:
 
 
 def lease_service(node: Node) -> LeaseService:
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30)
+    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
     return LeaseService(node, limits, min_ttl_s=1, hold_s=10.0, election_timeout_s=1.0)
 
 

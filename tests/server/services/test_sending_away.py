@@ -18,7 +18,7 @@ from raftkv.server.services.batches import SEND_AWAY_MAX_S, StoreService
 from tests.server.gates import by_nobody
 
 NOBODY = cast(Node, None)  # A refused batch never reaches the node.
-LIMITS = Limits(request_bytes_max=1024, txn_ops_max=1, quota_bytes=1024)
+LIMITS = Limits(request_bytes_max=1024, txn_ops_max=1)
 EMPTY = store_pb2.BatchRequest().SerializeToString()
 
 

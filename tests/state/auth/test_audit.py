@@ -175,7 +175,7 @@ async def test_the_audit_log_has_writes_whose_client_has_disconnected(tmp_path: 
     """They might be applied nevertheless."""
     noting = AuditLog(str(tmp_path / "audit"))
     busy_node: Any = SimpleNamespace(bytes_in_use=0, submit=lambda *_, **__: asyncio.Event().wait())
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, quota_bytes=1 << 30)
+    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
     store = StoreService(busy_node, limits, LongReadLimit(), noting)
     command = store_pb2.Command(put=rpc_pb2.PutRequest(key=b"a", value=b"v"))
     batch = store_pb2.BatchRequest(commands=[command]).SerializeToString()

@@ -1,6 +1,5 @@
 """Long reads let the kernel read ahead in the data file, and nothing else does."""
 
-import os
 import re
 import sys
 from pathlib import Path
@@ -86,8 +85,7 @@ def test_the_map_is_found_again_after_it_has_grown(machine, seen):
 
 
 def test_a_file_that_does_not_fit_into_the_cache_is_not_read_ahead(machine, seen, monkeypatch):
-    sysconf = os.sysconf
-    monkeypatch.setattr(os, "sysconf", lambda name: 1 if name == "SC_PHYS_PAGES" else sysconf(name))
+    monkeypatch.setattr("raftkv.state.mvcc.environment.memory_limit_bytes", lambda: 4096)
 
     list_keys(machine)
 

@@ -1,0 +1,103 @@
+"""Decides how large the database may become: as large as a quorum of the voters can hold.
+
+    quota    `--quota-backend-bytes`                       ─┬─► `limit_bytes`: new data is refused above it
+    memory   the index must fit, or a node cannot start    ─┘
+    disk     free space above the watchdog's limit         ───► `room_bytes`: `--limit-history` stays below it
+
+A member with less than the quorum warns, but goes on storing every write for as long as it can.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from raftkv.config import ServerConfig
+from raftkv.memory_limit import index_bytes_max, memory_limit_bytes
+from raftkv.node import Node
+from raftkv.pb.peer_pb2 import Profile
+from raftkv.raft import RoleName
+from raftkv.server.profiles import Profiles, profile_of
+from raftkv.state.lease.clock import wall_clock_ms
+from raftkv.state.machine import StateMachine
+
+MEMORY_LOOK_S: Final = 10.0
+"""Interval at which the memory limit is read again, because a container can be resized while it runs."""
+
+
+class OwnProfile:
+    """Returns this member's current profile when it is called. `free_bytes` returns the free space on its disk."""
+
+    def __init__(self, config: ServerConfig, node: Node, *, free_bytes: Callable[[], int | None]) -> None:
+        self._profile = profile_of(config)
+        self._free_bytes_min = config.watchdog_disk_free_bytes
+        self._node = node
+        self._free_bytes = free_bytes
+        self._memory_at = -inf
+
+    def __call__(self) -> Profile:
+        profile, free_bytes = self._profile, self._free_bytes()
+        if time.monotonic() >= self._memory_at + MEMORY_LOOK_S:
+            profile.memory_bytes, self._memory_at = memory_limit_bytes(), time.monotonic()
+        if free_bytes:
+            profile.room_bytes = self._node.bytes_on_disk + max(0, free_bytes - self._free_bytes_min)
+        else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
+            profile.room_bytes = inf
+        profile.wall_ms = wall_clock_ms()
+        return profile
+
+
+class Capacity:
+    """The limits of the cluster, compared with this member's database at its last commit."""
+
+    def __init__(self, node: Node, machine: StateMachine, profiles: Profiles) -> None:
+        self._node = node
+        self._machine = machine
+        self._profiles = profiles
+        self._last_limit_bytes = 0.0
+        self.has_spare_space = False
+        """Whether the database could double within the limits, and on this member. Any thread may read this."""
+
+    @property
+    def quota_bytes(self) -> int:
+        return int(self._profiles.reached(lambda one: one.quota_bytes))
+
+    @property
+    def memory_bytes(self) -> int:
+        # A voter without a profile might be down because it has too little memory.
+        return int(self._profiles.reached(lambda one: one.memory_bytes, unknown=min))
+
+    @property
+    def room_bytes(self) -> float:
+        """The size to which the database can grow before the disks count as almost full."""
+        return self._profiles.reached(lambda one: one.room_bytes)
+
+    @property
+    def limit_bytes(self) -> float:
+        """The size of the database above which new data is refused, because of the quota or the memory."""
+        return min(self.quota_bytes, self._fitting_bytes(self.memory_bytes))
+
+    @property
+    def share(self) -> float:
+        """The size of the database as a multiple of `limit_bytes`."""
+        return self._machine.bytes_in_use / self.limit_bytes
+
+    def look(self) -> None:
+        """Update `has_spare_space`, and the limit that keeps `is_full` cheap. Call this regularly."""
+        own, self._last_limit_bytes = self._profiles.own(), self.limit_bytes
+        limit_bytes = min(self._last_limit_bytes, own.room_bytes, self._fitting_bytes(own.memory_bytes))
+        self.has_spare_space = own.room_bytes < inf and 2 * self._machine.bytes_in_use < limit_bytes
+
+    def is_full(self, size_bytes: int) -> bool:
+        """Return whether this member refuses new data even without an alarm. Only the leader does, because the database
+        of a follower might lack deletions and compactions.
+        """
+        leads_near_limit = size_bytes > self._last_limit_bytes and self._node.raft.role is RoleName.LEADER
+        return leads_near_limit and size_bytes > self.limit_bytes
+
+    def _fitting_bytes(self, memory_bytes: int) -> float:
+        """Return the size of the database at which its index fills this memory, if both grow in proportion."""
+        index_bytes = self._machine.index_bytes
+        return self._machine.bytes_in_use * index_bytes_max(memory_bytes) / index_bytes if index_bytes else inf
