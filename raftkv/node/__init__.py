@@ -20,6 +20,8 @@ These modules run the Raft core:
 - `saves.py` passes writes to the log writer, and sends the messages that must wait for them.
 - `applier.py` has the *apply thread*, which owns the database. A slow disk delays responses, but never heartbeats.
 - `early_acks.py` acknowledges plain puts before they are applied.
+- `peers.py` owns the links to the peers, and the time limits that follow from them.
+- `load.py` owns the health and the load of the members.
 - `pacing.py` slows down writes while a member has a backlog, with averages from `recent.py`.
 - `ports.py` defines the interfaces of log, transport and applier, which the simulator implements differently.
 
@@ -29,7 +31,8 @@ other modules each have one duty:
 - `hashes.py` computes hashes of the whole state.
 - `tie_breaker.py` sends requests to the record that lets half of the voters continue.
 - `snapshots.py` sends snapshots to followers that are too far behind.
-- `compaction.py` decides how much of the log to keep, and `kept_log.py` keeps more on disk for a follower.
+- `retained_log.py` decides how much of the log stays: a fixed amount (`compaction.py`), and more on disk for a
+  follower (`kept_log.py`).
 - `commit_notifier.py` sends new commit indexes to the followers.
 - `lease_clock.py` writes the elapsed time into the log, because leases depend on it.
 - `recovery.py` creates the Raft core from the data that a crash has left on disk.

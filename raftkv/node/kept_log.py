@@ -12,12 +12,14 @@ and the follower gets a snapshot instead. Any member does the same for a backup 
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import os
 import tempfile
 import threading
 import time
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -27,6 +29,7 @@ from raftkv.disk import disk_errors
 from raftkv.errors import DiskFullError, StorageError
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.raft import Raft
+from raftkv.raft.messages import AppendRequest, Message
 from raftkv.raft.types import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
 
 STATE_BYTES_MIN: Final = 64 << 20
@@ -53,20 +56,28 @@ class KeptLog:
         raft: the core.
         directory: place of the temporary files, which have no names.
         bytes_retained: this many bytes are kept after a snapshot, even if the state is smaller.
+        send: sends append requests whose entries were read from a file.
         failed: called after an unexpected error.
-
-    Attributes:
-        surplus_index: the last entry that this node itself does not need. The caller sets it.
     """
 
     def __init__(
-        self, raft: Raft, directory: Path, *, bytes_retained: int, failed: Callable[[BaseException], None]
+        self,
+        raft: Raft,
+        directory: Path,
+        *,
+        bytes_retained: int,
+        send: Callable[[Sequence[Message]], None],
+        failed: Callable[[BaseException], None],
     ) -> None:
+        self._loop = asyncio.get_running_loop()
         self._raft = raft
         self._directory = directory
         self._bytes_retained = bytes_retained
         self._failed = failed
-        self.surplus_index = 0
+        self._send = send
+        self._unread: deque[AppendRequest] = deque()
+        """Requests that wait for the data of their entries. The flow control of the core bounds them."""
+        self._reading: asyncio.Task[tuple[Entry, ...]] | None = None
         self._written_index = 0
         self._file: _File | None = None
         self._writing: asyncio.Task[list[Entry]] | None = None
@@ -74,9 +85,44 @@ class KeptLog:
         self._readers: dict[int, tuple[int, float]] = {}
         """For each backup process, the last index that it has, and the time of its last read."""
 
-    @property
-    def has_entries(self) -> bool:
-        return self.surplus_index >= self._raft.first_index
+    def take_unread(self, messages: Sequence[Message]) -> Sequence[Message]:
+        """Return the messages that can be sent now. The others follow in order, when a thread has read their data."""
+        if not self._written_index:
+            return messages
+        complete = []
+        for message in messages:
+            if isinstance(message, AppendRequest) and self._must_wait(message):
+                self._unread.append(message)
+            else:
+                complete.append(message)
+        self._read_next()
+        return complete
+
+    def _must_wait(self, append: AppendRequest) -> bool:
+        is_old = bool(append.entries) and append.entries[0].index <= self._written_index
+        return is_old or any(earlier.receiver == append.receiver for earlier in self._unread)
+
+    def _read_next(self) -> None:
+        while self._unread and self._reading is None:
+            entries = self._unread[0].entries
+            if any(isinstance(entry, _WrittenEntry) for entry in entries):
+                self._reading = asyncio.create_task(asyncio.to_thread(_read_all, entries))
+                self._reading.add_done_callback(self._read)
+            else:
+                self._send([self._unread.popleft()])
+
+    def _read(self, reading: asyncio.Task[tuple[Entry, ...]]) -> None:
+        if reading.cancelled():
+            return
+        self._reading, append = None, self._unread.popleft()
+        if (error := reading.exception()) is None:
+            self._send([dataclasses.replace(append, entries=reading.result())])
+        elif isinstance(error, StorageError):
+            log.warning("cannot read the log for a follower that is behind: %s", error)
+            self._raft.peer_unreachable(append.receiver)
+        else:
+            self._failed(error)
+        self._read_next()
 
     def keep_for(self, reader: int, index: int | None) -> None:
         """Keep the entries after `index` for the backup process with this ID; None if it needs no more."""
@@ -87,20 +133,22 @@ class KeptLog:
             del self._readers[next(iter(self._readers))]
 
     def stop(self) -> None:
-        if self._writing is not None:
-            self._writing.cancel()
+        for task in (self._writing, self._reading):
+            if task is not None:
+                task.cancel()
 
-    def compact(self, *, snapshot_index: int | None, state_bytes: int) -> None:
+    def compact(self, surplus_index: int, *, snapshot_index: int | None, state_bytes: int) -> None:
         """Remove the entries up to `surplus_index` from memory.
 
         Args:
+            surplus_index: the last entry that this node itself does not need.
             snapshot_index: a follower that continues from a snapshot needs the entries after this index.
             state_bytes: size of a snapshot. If the log becomes larger, the snapshot takes less time.
         """
-        raft, surplus_index = self._raft, self.surplus_index
+        raft = self._raft
         raft.compact(min([surplus_index, *self._needed_after(snapshot_index, state_bytes)]))
         written_index = max(self._written_index, raft.first_index - 1)
-        if not self.has_entries:
+        if surplus_index < raft.first_index:
             self._file, self._can_write = None, True
         elif (
             self._can_write
@@ -153,9 +201,18 @@ class KeptLog:
             self._failed(error)
 
     def _damaged(self) -> None:
-        """Remove all written entries, so that the follower gets a snapshot. The core might be in use at the moment."""
+        """Remove all written entries, so that the follower gets a snapshot. Any thread may call this."""
         self._can_write = False
-        asyncio.get_running_loop().call_soon(self._raft.compact, self._written_index)
+        self._loop.call_soon_threadsafe(self._raft.compact, self._written_index)
+
+
+def read_entry(entry: Entry) -> Entry:
+    """Return an applied entry of the Raft core with its data, which might need a read from disk. Raises StorageError."""
+    return entry.read() if isinstance(entry, _WrittenEntry) else entry
+
+
+def _read_all(entries: Sequence[Entry]) -> tuple[Entry, ...]:
+    return tuple(map(read_entry, entries))
 
 
 class _File:
@@ -193,7 +250,7 @@ class _File:
 
 
 class _WrittenEntry(Entry):
-    """An entry that reads its data from a file, and checks it, at each use."""
+    """An entry whose data is in a file. It lacks the attribute `data`, so that it cannot be sent without `read`."""
 
     __slots__ = ("_checksum", "_data_bytes", "_file", "_offset")
 
@@ -206,6 +263,9 @@ class _WrittenEntry(Entry):
     def size(self) -> int:
         return self._data_bytes + ENTRY_OVERHEAD_BYTES
 
-    @property
-    def data(self) -> bytes:
-        return self._file.read(self._offset, self._data_bytes, self._checksum)
+    def read(self) -> Entry:
+        data = self._file.read(self._offset, self._data_bytes, self._checksum)
+        return Entry(self.index, self.term, self.kind, data, self.membership)
+
+    def __repr__(self) -> str:
+        return f"<written entry {self}>"

@@ -34,8 +34,6 @@ from raftkv.errors import (
     RequestError,
     Unavailable,
 )
-from raftkv.node.commit_notifier import CommitNotifier
-from raftkv.node.compaction import LogRetention
 from raftkv.node.config import NodeConfig
 from raftkv.node.events import (
     AnsweredEarly,
@@ -50,20 +48,19 @@ from raftkv.node.events import (
     TieBreakerRead,
 )
 from raftkv.node.hashes import Hashes
-from raftkv.node.health.distance_log import DistanceLog
-from raftkv.node.health.fast_failover import FastFailover
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.health.health import Health
-from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.inbox import Inbox
 from raftkv.node.kept_log import KeptLog
 from raftkv.node.lease_clock import LeaseClock
-from raftkv.node.membership.pending_members import PendingMembers
-from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits
+from raftkv.node.load import Load
+from raftkv.node.pacing import Pacer
+from raftkv.node.peers import Peers
 from raftkv.node.ports import ApplierPort, LogPort, TransportPort
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.requests import Requests
+from raftkv.node.retained_log import RetainedLog
 from raftkv.node.saves import SaveQueue
 from raftkv.node.snapshots import SnapshotSender
 from raftkv.node.ticker import Elapsed, Ticker
@@ -72,7 +69,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft import LogConflictError, LogLostError, MembershipChange, Raft, Ready, RoleName
 from raftkv.raft.messages import AppendRequest, InstallSnapshot
 from raftkv.raft.ready import SoftState
-from raftkv.raft.types import NO_NODE, NodeId, SnapshotMeta
+from raftkv.raft.types import NO_NODE, NodeId
 from raftkv.state.auth import Caller
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.mvcc.hashing import StateHash
@@ -120,16 +117,16 @@ class Node:
         tie_breaker: Callable[[], TieBreakerPort | None] = lambda: None,
         first_sequence: int = 1,
     ) -> None:
-        self._loop = asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
         self._raft = raft
+        self._config = config
         self.cluster_id = cluster_id
-        self.inbox = Inbox(self._loop, self._advance)
-        self.pacer = Pacer(raft.node_id, self._loop.time())
-        self.peer_loads = PeerLoads(raft)
-        self._snapshot_waits = SnapshotWaits(raft)
+        self.inbox = Inbox(loop, self._advance)
+        self.flight = flight if flight is not None else FlightRecord(run=incarnation)
+        self.load = Load(raft, monitor, self.flight)
         self._requests = Requests(
             raft,
-            self.pacer,
+            self.load.pacer,
             incarnation=incarnation,
             first_sequence=first_sequence,
             repropose_ticks=config.repropose_ticks,
@@ -140,69 +137,53 @@ class Node:
         self.admission = self._requests.admission
         self.submit_then = self._requests.submit
         self.read_then = self._requests.read
-        self.stopped: asyncio.Future[None] = self._loop.create_future()
+        self.stopped: asyncio.Future[None] = loop.create_future()
         self.members = members
         self.removed = removed
         self.members_index = raft.applied_index
         """`members` and `removed` contain the effects of all log entries up to this index."""
-        self.bytes_on_disk = 0
-        """Size of the database file at the last commit. `bytes_in_use` leaves out its free pages."""
-        self.bytes_in_use = 0
+        self._durable = Durable(0, 0, 0)
         self.leader_changes = 0
         """Number of times that this node has found a leader since it started."""
-        self.flight = flight if flight is not None else FlightRecord(run=incarnation)
         self.flight.observe(
             raft,
             tick_s=config.tick_s,
             name_of=self.name_of,
             tie_breaker_trouble=lambda: self.tie_breaker.trouble,
         )
-        self._monitor = monitor
-        self.health = Health()
-        """The result of the last health check. If health checks are turned off, the node always counts as healthy."""
         self._soft_state = SoftState(NO_NODE, RoleName.FOLLOWER, raft.term)
-        self._fast_failover = FastFailover(raft, self.inbox)
-        self._tick_s = config.tick_s
-        self._round_trips_s: dict[NodeId, float] = {}
-        self._distance_log = DistanceLog(raft.configured_timeout_ticks * config.tick_s)
         self.tie_breaker = TieBreaker(
             raft, self.inbox, tie_breaker, call_s=config.tie_breaker_call_s, read_s=config.tie_breaker_read_s
         )
-        self._retention = LogRetention(config.entries_retained, config.log_bytes_retained)
-        self._log_bytes_retained = config.log_bytes_retained
         self._ticker = Ticker(config.tick_s, self.inbox.wake_now)
         self._leader_change = asyncio.Event()
         """Set when the leader changes, and then replaced by a new event. It is also set when the node stops."""
-        self._pending_members = PendingMembers()
         self._hashes = Hashes(self._prepare_hash, failed=lambda error: self.inbox.post(Failed(error)))
-        self._leases = LeaseClock(raft, tick_ms=1000 * config.tick_s)
+        self.lease_clock = LeaseClock(raft, tick_ms=1000 * config.tick_s)
         self._apply_queued_index = raft.applied_index
-        self._durable_index = 0
-        """Index of the last entry whose effect is known to be on the state machine's disk."""
         self._has_stopped = False
-        self._last_term = raft.last_term
-        self.on_new_term: Callable[[], None] = lambda: None
-        """Called when the term of the last log entry changes, before any message that depends on this term is sent."""
 
     def start(self, *, log_writer: LogPort, transport: TransportPort, applier: ApplierPort, snapshot_dir: Path) -> None:
         """Start ticking. Snapshots for other nodes are created in `snapshot_dir`."""
-        self._log_writer = log_writer
-        self._transport = transport
-        self._commit_notifier = CommitNotifier(transport)
+        raft, config = self._raft, self._config
+        self.peers = Peers(
+            raft, transport, self._requests, self.inbox, tick_s=config.tick_s, flight=self.flight, name_of=self.name_of
+        )
         self._applier = applier
         self._requests.start(applier)
         self._saves = SaveQueue(log_writer, transport, self.inbox)
         self._snapshots = SnapshotSender(
             self._raft, applier, transport, self.inbox, directory=snapshot_dir, flight=self.flight
         )
-        self._kept_log = KeptLog(
-            self._raft,
+        kept = KeptLog(
+            raft,
             snapshot_dir,
-            bytes_retained=self._log_bytes_retained,
+            bytes_retained=config.log_bytes_retained,
+            send=transport.send,
             failed=lambda error: self.inbox.post(Failed(error)),
         )
-        self._pending_members.appended(self._raft.entries(self._raft.applied_index + 1))
-        self._publish_peers()
+        self._log = RetainedLog(raft, config, saves=self._saves, snapshots=self._snapshots, kept=kept)
+        self.peers.members_changed(self.members, self.members_index)
         self.flight.started()
         self._ticker.start()
         self.tie_breaker.look()
@@ -214,6 +195,24 @@ class Node:
     def raft(self) -> Raft:
         """The Raft core. Callers may read its status, but must not change it."""
         return self._raft
+
+    @property
+    def health(self) -> Health:
+        return self.load.health
+
+    @property
+    def bytes_on_disk(self) -> int:
+        """Size of the database file at the last commit."""
+        return self._durable.bytes_on_disk
+
+    @property
+    def bytes_in_use(self) -> int:
+        """The same without its free pages."""
+        return self._durable.bytes_in_use
+
+    @property
+    def pacer(self) -> Pacer:
+        return self.load.pacer
 
     async def submit(
         self,
@@ -286,7 +285,7 @@ class Node:
 
     async def _result(self, begin: Callable[[Callable[[Any], None]], Reply]) -> Any:
         """Call `begin`, which starts a request, and wait until the request has a result."""
-        future: asyncio.Future[Any] = self._loop.create_future()
+        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         reply = begin(partial(_settle, future))
         try:
             return await future
@@ -368,7 +367,7 @@ class Node:
 
     def keep_log_for(self, reader: int, index: int | None) -> None:
         """See `KeptLog.keep_for`."""
-        self._kept_log.keep_for(reader, index)
+        self._log.kept.keep_for(reader, index)
 
     def campaign_if_alone(self) -> None:
         """Campaign at once if this node is the only voter, instead of waiting for an election timeout."""
@@ -394,14 +393,13 @@ class Node:
             return
         self._has_stopped = True
         self._ticker.stop()
-        self._commit_notifier.stop()
+        self.peers.stop()
         self._requests.stop(message)
         self._hashes.fail_all(message)
         self._leader_change.set()
-        self._fast_failover.cancel()
         self.tie_breaker.stop()
         self._snapshots.cancel()
-        self._kept_log.stop()
+        self._log.kept.stop()
         self.inbox.wake()
         if not self.stopped.done():
             self.stopped.set_result(None)
@@ -410,23 +408,12 @@ class Node:
 
     def _tick(self, passed: Elapsed) -> None:
         self.flight.ticked(passed.lag_s)
-        self._look_after_health(passed.lag_s)
+        self.load.check_health(apply_queued_index=self._applier.given_index, loop_lag_s=passed.lag_s)
         self._raft.ticks_missed(passed.missed_ticks)
         self._raft.tick(passed.ticks)
         self._requests.tick(passed.ticks)
-        self._leases.tick(passed.ticks + passed.missed_ticks)
-        if self._kept_log.has_entries:
-            self._compact_kept_log()
-
-    def _pace(self) -> None:
-        """Decide how much may be proposed until the next tick, and tell the peers if this node is busy."""
-        now_s = self._loop.time()
-        if waiting := self._snapshot_waits.waiting(now_s):
-            self.pacer.peer_reported(self._raft.node_id, FAR_BEHIND_S, now_s, member=waiting)
-        self._requests.pace(now_s, members=len(self.members))
-        strain = 0.0 if self._monitor is None else self._monitor.judge.recent_strain
-        backlog_s = FAR_BEHIND_S if waiting else self.pacer.reported_backlog_s
-        self.peer_loads.report(now_s, backlog_s=backlog_s, strain=strain, member=waiting)
+        self.lease_clock.tick(passed.ticks + passed.missed_ticks)
+        self._log.tick()
 
     def _spare_ticks(self) -> int:
         """Number of ticks for which this node can sleep unless an event arrives earlier."""
@@ -435,25 +422,13 @@ class Node:
             # than computing the sleep time after every event. This does not apply to a leader, which receives several
             # heartbeat responses within one tick even when it is idle.
             return 1
-        is_watching = self._monitor is not None and self._monitor.is_watching
-        if is_watching or not self._requests.is_idle or self._applier.given_index != self._raft.applied_index:
+        if (
+            self.load.needs_every_tick
+            or not self._requests.is_idle
+            or self._applier.given_index != self._raft.applied_index
+        ):
             return 1
         return self._raft.spare_ticks
-
-    def _look_after_health(self, loop_lag_s: float) -> None:
-        """Report changes of this node's health to the Raft core, so that an unhealthy leader transfers leadership."""
-        if self._monitor is None:
-            return
-        before = self.health
-        self.health = self._monitor.look(
-            self._raft, apply_queued_index=self._applier.given_index, loop_lag_s=loop_lag_s
-        )
-        self._raft.set_severity(self.peer_loads.severity_for_raft(self.health.severity, self._monitor.judge.strain))
-        if self.health.severity is before.severity:
-            return
-        reasons = "; ".join(self.health.reasons)
-        self.flight.note("health", severity=self.health.severity.name.lower(), reasons=reasons)
-        log.warning("this node is %s%s", self.health.severity.name.lower(), f": {reasons}" if reasons else " again")
 
     def _advance(self) -> None:
         if self._has_stopped:
@@ -467,8 +442,9 @@ class Node:
                 self._tick(passed)
             while (event := self.inbox.take()) is not None:
                 self._handle(event)
-            if passed is not None:
-                self._pace()  # After the events, because they report what was applied meanwhile.
+            # After the events, because they report what was applied meanwhile.
+            if passed is not None and (report := self.load.pace(self._requests, members=len(self.members))):
+                self.peers.send_load(report)
             self._requests.propose_queued()
             while self._raft.has_ready():
                 self._carry_out(self._raft.ready())
@@ -486,10 +462,10 @@ class Node:
         match event:
             case Received():
                 self.flight.heard(event.messages)
-                self._commit_notifier.received(event.messages)
+                self.peers.received(event.messages)
                 for message in event.messages:
-                    if self.pacer.is_full and isinstance(message, AppendRequest) and message.entries:
-                        self.pacer.ignored_entries = max(0, message.commit_index - self._raft.last_index)
+                    if self.load.pacer.is_full and isinstance(message, AppendRequest) and message.entries:
+                        self.load.pacer.ignored(max(0, message.commit_index - self._raft.last_index))
                     else:
                         self._raft.step(message)
             case Saved():
@@ -502,51 +478,24 @@ class Node:
             case Applied(index, batches, members_changed, clock, took_s):
                 unapplied_bytes = self._raft.unapplied_bytes
                 self._raft.applied(index)
-                self.pacer.applied(unapplied_bytes - self._raft.unapplied_bytes, took_s)
-                self._leases.applied(clock)
+                self.load.pacer.applied(unapplied_bytes - self._raft.unapplied_bytes, took_s)
+                self.lease_clock.applied(clock)
                 self._requests.applied(batches)
                 if members_changed:
                     self._look_at_members()
-                if self._retention.is_too_large:
-                    self._compact_log()
+                self._log.applied()
             case Committing(acknowledge):
                 acknowledge()
             case AnsweredEarly(batches):
                 self._requests.applied(batches)
-            case Durable(index, bytes_on_disk, bytes_in_use):
-                self._durable_index, self.bytes_on_disk, self.bytes_in_use = index, bytes_on_disk, bytes_in_use
-                self._compact_log()
-            case PeerLoad(node, backlog_s):
-                self.pacer.peer_reported(node, backlog_s, self._loop.time(), member=event.member)
-                self.peer_loads.received(event)
-            case PeerConnected(node):
-                self.peer_loads.connected(node)
-                self.flight.peer_connected(node)
-                self._raft.peer_connected(node)
-                self._set_round_trip(node, 0.0)
-                if node == self._raft.leader:
-                    # While there was no connection to the leader, requests to the leader were lost, so send them again.
-                    self._requests.retry_unresolved()
-            case PeerProgress(node):
-                self._raft.message_progressed(node)
-                if node == self._raft.leader:
-                    self._requests.retry_timer.postpone()
-            case RoundTripMeasured(node, round_trip_s, lasting_s):
-                self._set_round_trip(node, round_trip_s)
-                if node not in self._raft.membership.learners:
-                    self._distance_log.measured(self.name_of(node), lasting_s)
-            case PeerLost(node, reason):
-                self._set_round_trip(node, 0.0)
-                self.flight.peer_lost(node, reason)
-                self._raft.peer_unreachable(node)
-                self._snapshots.peer_lost(node)
-                self._snapshot_waits.peer_lost(node)
-                if node == self._raft.leader:
-                    self._requests.retry_unresolved()
-            case PeerDead(node, evidence):
-                self.flight.peer_dead(node, evidence)
-                self._raft.peer_stopped(node)
-                self._fast_failover.leader_died(node)
+            case Durable():
+                self._durable = event
+                self._log.durable(event)
+            case PeerLoad() | PeerConnected() | PeerProgress() | RoundTripMeasured() | PeerLost() | PeerDead():
+                self.load.handle(event)
+                self.peers.handle(event)
+                if isinstance(event, PeerLost):
+                    self._snapshots.peer_lost(event.node)
             case SnapshotReceived(message, path):
                 self._take_snapshot(message, path)
             case TieBreakerRead(record):
@@ -559,50 +508,31 @@ class Node:
             case _:
                 raise AssertionError(f"unknown event {event!r}")
 
-    def _set_round_trip(self, node: NodeId, round_trip_s: float) -> None:
-        if round_trip_s:
-            self._round_trips_s[node] = round_trip_s
-        else:
-            self._round_trips_s.pop(node, None)
-        self._follow_round_trips()
-
-    def _follow_round_trips(self) -> None:
-        """Adapt the time limits to the most distant peer. Learners do not count, because no election needs them."""
-        learners = self._raft.membership.learners
-        longest_s = max((time_s for node, time_s in self._round_trips_s.items() if node not in learners), default=0.0)
-        ticks = round(longest_s / self._tick_s)
-        self._raft.set_round_trip(ticks)
-        self._requests.retry_timer.round_trip_ticks = ticks
-        self._fast_failover.round_trip_s = longest_s
-
     def _carry_out(self, ready: Ready) -> None:
         """Carry out the outputs of the Raft core, as described in `raftkv.raft.ready`."""
         self.flight.record_trace(ready.trace)
         if ready.trace:
             self.tie_breaker.explain(ready.trace)
-        if ready.save is not None and ready.save.mark.last_term != self._last_term:
-            self._last_term = ready.save.mark.last_term
-            self.on_new_term()
+        if ready.save is not None:
+            self.peers.log_changed(ready.save)
         if ready.messages:
-            self._commit_notifier.send(ready.messages)
+            self.peers.send(self._log.kept.take_unread(ready.messages))
         if ready.install is not None:
             self._saves.hold()
             self._snapshots.install(ready.install)
             self._apply_queued_index = ready.install.index
         if ready.save is not None:
-            if self._pending_members.appended(ready.save.entries):
-                self._publish_peers()
             self._saves.save(ready.save, ready.messages_after_save)
         else:
             assert not ready.messages_after_save, "messages wait for a save, but there is nothing to save"
         if ready.committed:
-            self._retention.add(ready.committed)
+            self._log.committed(ready.committed)
             self._requests.applied(self._applier.apply(ready.committed))
             self._apply_queued_index = ready.committed[-1].index
         self._requests.confirmed(ready.read_states, applied_index=self._apply_queued_index)
         for node in ready.snapshots_wanted:
             self._snapshots.send_to(node)
-            self._snapshot_waits.began(node, self._loop.time())
+            self.load.snapshot_wanted(node)
         if ready.tie_break is not None:
             self.tie_breaker.ask(ready.tie_break)
         if ready.proposals_rejected:
@@ -626,7 +556,7 @@ class Node:
     def _installed(self, index: int) -> None:
         """Continue normal operation after a received snapshot has replaced the state machine's state."""
         self._saves.release()
-        self._retention.reset()
+        self._log.installed()
         self._raft.applied(index)
         self._requests.installed()
         # This call must come last: if this node was removed from the cluster, it fails all requests whose results are
@@ -679,34 +609,14 @@ class Node:
     def _members_changed(self, found: tuple[MemberTable, int]) -> None:
         table, self.members_index = found
         self.members, self.removed = list(table.members), table.removed
-        self._pending_members.applied(self.members_index)
         self._snapshots.reconsider(self.removed)
         if self._raft.node_id in table.removed:
             # Leaders ignore proposals of removed members. Each proposal of this node was therefore either applied
             # before the removal, or will never be applied.
             self._requests.fail_all(REMOVED, proposed=Outcome.NOT_APPLIED)
             raise MemberRemovedError(f"this member was removed from the cluster; {ADD_ANEW}")
-        self._publish_peers()
-        self._follow_round_trips()
+        self.peers.members_changed(self.members, self.members_index)
         self.tie_breaker.look()
-
-    def _publish_peers(self) -> None:
-        everybody = [*self.members, *self._pending_members.beside(self.members)]
-        self._transport.set_peers([member for member in everybody if member.ID != self._raft.node_id])
-
-    def _compact_log(self) -> None:
-        index = self._retention.compactable(self._durable_index)
-        if index >= self._raft.first_index and not self._saves.is_holding:
-            term = self._raft.term_at(index)
-            assert term is not None, f"applied entry {index} is not in the log"
-            self._log_writer.compact(SnapshotMeta(index, term, self._raft.membership_at(index)))
-            self._kept_log.surplus_index = index
-            self._compact_kept_log()
-
-    def _compact_kept_log(self) -> None:
-        needed = self._snapshots.oldest_index_needed(durable_index=self._durable_index)
-        state_bytes = min(self.bytes_in_use, self.bytes_on_disk)
-        self._kept_log.compact(snapshot_index=needed, state_bytes=state_bytes)
 
     def _check_running(self) -> None:
         if self._has_stopped:

@@ -70,7 +70,6 @@ class Pacer:
         allowance_bytes: how much may be proposed now; infinite while there is no limit.
         backlog_s: this node's own backlog.
         is_full: whether this node must ignore new entries, so that its memory stays bounded. The leader repeats them.
-        ignored_entries: number of committed entries that this node lacked when it last ignored some. The caller sets it.
         slowed_by: the member whose backlog has caused the limit; 0 while there is none.
         slowed_s: for how long writes have waited for the limit since the start, by the member that was the reason.
         slowed_shares: the same, as a share of the last few seconds.
@@ -86,7 +85,7 @@ class Pacer:
         """The backlog that each peer has reported, the member that has it, and the time of the report."""
         self._measure_at = math.inf
         self._measured_bytes = math.inf
-        self._measured_entries = self.ignored_entries = 0
+        self._measured_entries = self._ignored_entries = 0
         self._is_too_slow = False
         self.allowance_bytes = math.inf
         self.backlog_s = 0.0
@@ -103,6 +102,10 @@ class Pacer:
     def proposed(self, size_bytes: int) -> None:
         self._own_share.amount += size_bytes
         self.allowance_bytes -= size_bytes
+
+    def ignored(self, lacking_count: int) -> None:
+        """Record that this node has ignored new entries, and how many committed entries it lacks."""
+        self._ignored_entries = lacking_count
 
     def peer_reported(self, node: NodeId, backlog_s: float, now_s: float, *, member: NodeId = NO_NODE) -> None:
         """Record the backlog that `node` has reported for `member`, by default for itself."""
@@ -169,10 +172,10 @@ class Pacer:
             self._is_too_slow, self._measure_at, self._measured_bytes = False, self._now_s + PATIENCE_S, math.inf
         elif self._now_s >= self._measure_at:
             # The first measurement always passes, because a returning member is still receiving what it has missed.
-            has_received = self.ignored_entries < self._measured_entries
+            has_received = self._ignored_entries < self._measured_entries
             self._is_too_slow |= waiting_bytes >= self._measured_bytes and not has_received
             self._measure_at, self._measured_bytes = self._now_s + PATIENCE_S, waiting_bytes
-            self._measured_entries = self.ignored_entries
+            self._measured_entries = self._ignored_entries
 
     def _lowest_factor(self) -> tuple[float, NodeId]:
         """Return the limit as a multiple of the speed, and the member that is the reason."""

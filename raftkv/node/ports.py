@@ -15,6 +15,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.ready import Save
 from raftkv.raft.types import Entry, SavedMark, SnapshotMeta
 from raftkv.state.machine import AppliedBatch, StateMachine
+from raftkv.transport.events import PeerLoad
 
 
 class LogPort(Protocol):
@@ -33,6 +34,10 @@ class TransportPort(Protocol):
     def send(self, messages: Sequence[Message]) -> None: ...
 
     def send_snapshot(self, message: InstallSnapshot, path: Path) -> Awaitable[int]: ...
+
+    def announce(self) -> None: ...
+
+    def send_load(self, load: PeerLoad) -> None: ...
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None: ...
 

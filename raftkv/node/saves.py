@@ -13,7 +13,7 @@ from raftkv.node.inbox import Inbox
 from raftkv.node.ports import LogPort, TransportPort
 from raftkv.raft.messages import Message
 from raftkv.raft.ready import Save
-from raftkv.raft.types import SavedMark
+from raftkv.raft.types import SavedMark, SnapshotMeta
 
 
 class SaveQueue:
@@ -45,6 +45,9 @@ class SaveQueue:
         messages = self._messages.pop(mark.sequence, ())
         if messages:
             self._transport.send(messages)
+
+    def compact(self, base: SnapshotMeta) -> None:
+        self._log_writer.compact(base)
 
     def hold(self) -> None:
         assert self._held is None, "a snapshot arrived while another is being installed"

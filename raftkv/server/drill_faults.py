@@ -26,7 +26,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.storage.files import FileSystem
 from raftkv.transport import PeerTransport
-from raftkv.transport.events import PeerProgress, Received, TransportEvent
+from raftkv.transport.events import PeerLoad, PeerProgress, Received, TransportEvent
 
 DEAF = frozenset({Fault.CUT, Fault.DEAF})
 MUTE = frozenset({Fault.CUT, Fault.MUTE})
@@ -130,6 +130,12 @@ class DrillTransport:
             raise PeerError(CUT_OFF)
         answer: Awaitable[int] = self._transport.send_snapshot(message, path)
         return await answer
+
+    def announce(self) -> None:
+        self._transport.announce()
+
+    def send_load(self, load: PeerLoad) -> None:
+        self._transport.send_load(load)
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
         self._transport.set_peers(members)

@@ -26,6 +26,7 @@ from raftkv.lineage import TERMS_MAX, Claim, conflict, is_ahead, is_write
 from raftkv.log_once import LogOnce
 from raftkv.node import Node
 from raftkv.node.events import Failed
+from raftkv.node.kept_log import read_entry
 from raftkv.pb import peer_pb2, report_pb2
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.quorum import has_quorum
@@ -286,7 +287,7 @@ class LineageGuard:
 
 def _checksum(raft: Raft, index: int) -> int:
     """Return a checksum of a log entry; 0 if the log does not contain the entry."""
-    return zlib.crc32(raft.entry(index).data) if raft.first_index <= index <= raft.last_index else 0
+    return zlib.crc32(read_entry(raft.entry(index)).data) if raft.first_index <= index <= raft.last_index else 0
 
 
 def _mark_of(message: peer_pb2.Hello | peer_pb2.DataMark) -> DataMark:

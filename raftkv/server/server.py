@@ -265,8 +265,6 @@ class Server:
             election_timeout_s=config.election_timeout_ms / 1000,
         )
         self._opened.push_async_callback(self._transport.close)
-        self.node.on_new_term = self._transport.announce
-        self.node.peer_loads.send = self._transport.send_load
         profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
         versions = ClusterVersion(
             self.node,

@@ -104,6 +104,8 @@ class TransportFailed:
     error: BaseException
 
 
+PeerEvent = PeerConnected | PeerProgress | RoundTripMeasured | PeerLost | PeerDead | PeerLoad
+
 TransportEvent = (
     Received
     | SnapshotReceived

@@ -39,7 +39,7 @@ from raftkv.raft import (
 )
 from raftkv.state.auth import NOBODY
 from raftkv.state.machine import AppliedBatch, StateMachine
-from raftkv.transport.events import Received, SnapshotReceived
+from raftkv.transport.events import PeerLoad, Received, SnapshotReceived
 from tests.state.machine.support import BOOTSTRAP, CLUSTER, get, open_machine, put
 from tests.support import eventually
 
@@ -213,6 +213,12 @@ class Link:
         if not self._network.deliver(message, SnapshotReceived(message, copy)):
             raise PeerError(f"{message.receiver} cannot be reached")
         return copy.stat().st_size
+
+    def announce(self) -> None:
+        """These members exchange no claims."""
+
+    def send_load(self, load: PeerLoad) -> None:
+        """These members report no load, like those of the first releases."""
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
         self.peers = list(members)

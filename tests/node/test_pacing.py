@@ -143,7 +143,7 @@ def test_a_member_that_has_missed_more_than_it_can_hold_gets_help_while_it_comes
     model = Model(waiting_bytes=pacing.WAITING_BYTES_MAX + SPEED)
 
     for second in range(3 * int(pacing.PATIENCE_S)):
-        model.pacer.ignored_entries = 10_000 - received * second
+        model.pacer.ignored(10_000 - received * second)
         model.run(1, offered=0, others=SPEED)
 
     assert model.pacer.is_full

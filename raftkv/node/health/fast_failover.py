@@ -27,8 +27,7 @@ class FastFailover:
         self._inbox = inbox
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self.round_trip_s = 0.0
-        """The longest round trip to another voter."""
+        self._turn_s = TURN_S
 
     def leader_died(self, node: NodeId) -> None:
         """If `node` was the leader, schedule an election on this node."""
@@ -46,9 +45,8 @@ class FastFailover:
             turn * self._turn_s, self._campaign, self._raft.term, len(successors), TRIES_MAX
         )
 
-    @property
-    def _turn_s(self) -> float:
-        return TURN_S + self.round_trip_s
+    def set_round_trip(self, round_trip_s: float) -> None:
+        self._turn_s = TURN_S + round_trip_s
 
     def cancel(self) -> None:
         if self._timer is not None:

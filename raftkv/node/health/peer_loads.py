@@ -12,7 +12,6 @@ as its watchdog fires. The same report carries the backlog for `raftkv.node.paci
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from typing import Final
 
 from raftkv.node.health.health import Severity
@@ -26,11 +25,7 @@ REPORT_EVERY_S: Final = 0.05
 
 
 class PeerLoads:
-    """Sends this node's load to its peers, and keeps their strain.
-
-    Attributes:
-        send: sends a report to all connected peers.
-    """
+    """Decides when this node reports its load, and keeps the strain of its peers."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
@@ -38,14 +33,14 @@ class PeerLoads:
         self._sent = (0.0, 0.0)
         self._sent_at = -math.inf
         self._is_due = False
-        self.send: Callable[[PeerLoad], None] = lambda _: None
 
-    def report(self, now_s: float, *, backlog_s: float, strain: float, member: NodeId = NO_NODE) -> None:
-        """Send this node's load if it has changed. A backlog is also repeated, because its reports expire."""
+    def report(self, now_s: float, *, backlog_s: float, strain: float, member: NodeId = NO_NODE) -> PeerLoad | None:
+        """Return this node's load if it has changed. A backlog is also repeated, because its reports expire."""
         load = (backlog_s, strain if strain * STRAIN_RATIO > 1 else 0.0)
         if (load != self._sent or backlog_s or self._is_due) and now_s - self._sent_at >= REPORT_EVERY_S:
             self._sent, self._sent_at, self._is_due = load, now_s, False
-            self.send(PeerLoad(self._raft.node_id, *load, member))
+            return PeerLoad(self._raft.node_id, *load, member)
+        return None
 
     def received(self, load: PeerLoad) -> None:
         self._strains[load.node] = load.strain

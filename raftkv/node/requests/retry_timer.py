@@ -18,8 +18,11 @@ class RetryTimer:
 
     def __init__(self, usual_ticks: int) -> None:
         self._usual_ticks = usual_ticks
-        self.round_trip_ticks = 0
+        self._round_trip_ticks = 0
         self.reset()
+
+    def set_round_trip(self, ticks: int) -> None:
+        self._round_trip_ticks = ticks
 
     def reset(self) -> None:
         """Return to the usual delay, because a request succeeded or there is a new leader."""
@@ -41,7 +44,7 @@ class RetryTimer:
     def tick(self, ticks: int = 1) -> bool:
         """Advance the time. Returns True if the request must be repeated now."""
         self._elapsed_ticks += ticks
-        if self._elapsed_ticks < self._wait_ticks + ROUND_TRIPS_A_REQUEST * self.round_trip_ticks:
+        if self._elapsed_ticks < self._wait_ticks + ROUND_TRIPS_A_REQUEST * self._round_trip_ticks:
             return False
         self._elapsed_ticks = 0
         self._wait_ticks = min(2 * max(self._wait_ticks, self._usual_ticks // 2), self._usual_ticks << DOUBLINGS_MAX)

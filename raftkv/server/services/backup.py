@@ -12,6 +12,7 @@ from typing import Final
 from raftkv.errors import InvalidArgument, StorageError, Unavailable
 from raftkv.lineage import Lineage
 from raftkv.node import Node
+from raftkv.node.kept_log import read_entry
 from raftkv.pb import backup_pb2, paths
 from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.context import Context
@@ -68,7 +69,7 @@ class BackupService:
             bytes_max = min(max(request.bytes_max, RESPONSE_BYTES_MIN), RESPONSE_BYTES_MAX)
             while last < limit and size < bytes_max:
                 last += 1
-                entry = raft.entry(last)
+                entry = read_entry(raft.entry(last))
                 response.entries.append(b"".join(encode_entry_parts(entry)))
                 size += entry.size
         response.end.CopyFrom(self._position(last, lineage))
@@ -80,7 +81,7 @@ class BackupService:
 
     def _position(self, index: int, lineage: Lineage) -> backup_pb2.Position:
         raft, term = self._node.raft, lineage.term_at(index)
-        checksum = entry_checksum(raft.entry(index).data) if index >= raft.first_index else 0
+        checksum = entry_checksum(read_entry(raft.entry(index)).data) if index >= raft.first_index else 0
         number = raft.term_at(index) or term.number
         return backup_pb2.Position(index=index, term=number, term_mark=term.mark, checksum=checksum)
 

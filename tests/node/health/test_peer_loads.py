@@ -27,20 +27,20 @@ async def test_the_severity_of_a_leader_depends_on_the_strain_of_its_followers(
     tmp_path: Path, followers: tuple[float, ...], own: float, severity: Severity, expected: Severity
 ) -> None:
     async with cluster(tmp_path, config=STILL) as members:
-        loads = members[1].node.peer_loads
+        loads = members[1].node.load.peer_loads
         for node, strain in enumerate(followers, 2):
             loads.received(PeerLoad(node, 0.0, strain))
 
         assert loads.severity_for_raft(severity, own) == expected
-        assert members[2].node.peer_loads.severity_for_raft(severity, own) == severity
+        assert members[2].node.load.peer_loads.severity_for_raft(severity, own) == severity
 
 
 def test_a_load_is_sent_only_while_the_node_is_busy_and_once_afterwards() -> None:
     loads, sent = PeerLoads(new_raft()), []
-    loads.send = sent.append
 
     for now_s, backlog_s, strain in ((1, 0, 0.2), (2, 0.5, 0), (2.01, 0.6, 0), (3, 0.5, 0), (4, 0, 0), (5, 0, 0)):
-        loads.report(now_s, backlog_s=backlog_s, strain=strain)
+        if report := loads.report(now_s, backlog_s=backlog_s, strain=strain):
+            sent.append(report)
 
     assert sent == [PeerLoad(1, 0.5, 0), PeerLoad(1, 0.5, 0), PeerLoad(1, 0, 0)]
 

@@ -57,6 +57,6 @@ def test_a_request_is_not_repeated_while_a_large_message_makes_progress() -> Non
 
 def test_the_delay_grows_with_the_round_trip() -> None:
     timer = RetryTimer(10)
-    timer.round_trip_ticks = 5
+    timer.set_round_trip(5)
 
     assert waits(timer, 1) == [30]

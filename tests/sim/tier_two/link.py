@@ -12,6 +12,7 @@ from raftkv.errors import CorruptionError, PeerError
 from raftkv.pb import rpc_pb2
 from raftkv.raft import InstallSnapshot, Message
 from raftkv.state.machine import verify_snapshot
+from raftkv.transport.events import PeerLoad
 from tests.sim.checkers import Violation
 from tests.sim.swarm import MS
 
@@ -59,6 +60,12 @@ class Link:
             self._member.checkers.sending(self._member, message)
             if message.receiver in self.peers or message.receiver in self._introduced:
                 self._world.send(message)
+
+    def announce(self) -> None:
+        """These members exchange no claims."""
+
+    def send_load(self, load: PeerLoad) -> None:
+        """These members report no load, like those of the first releases."""
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
         self.peers = frozenset(member.ID for member in members)
