@@ -31,6 +31,10 @@ LOG_BYTES_MIN: Final = 256 << 20
 """A new base is due when the log since the last one is larger than this and than that base. This bounds the time of a
 restore, and the bases take no more room than the log.
 """
+IMPORT_BYTES: Final = 16 << 20
+"""If the log grows by this much within `LOOK_S`, an import is running. A base would delay the upload of its writes."""
+IMPORT_WAIT_MAX_S: Final = 600.0
+"""Maximum time for which a base that is due only for the size of the log waits for the end of an import."""
 LOOK_S: Final = 10.0
 """Interval between checks for a base of another process."""
 REPAIR_S: Final = 600.0
@@ -70,6 +74,23 @@ def empty_directory(path: Path) -> Path:
     return path
 
 
+class ImportWatch:
+    """Notices that the log grows quickly. After `IMPORT_WAIT_MAX_S`, this counts as the usual load."""
+
+    def __init__(self) -> None:
+        self.is_running = False
+        self._log_bytes = 0
+        self._grown_at = self._began_at = -math.inf
+
+    def look(self, log_bytes: int, now_s: float) -> None:
+        if not 0 <= log_bytes - self._log_bytes < IMPORT_BYTES:
+            if now_s - self._grown_at > LOOK_S:
+                self._began_at = now_s
+            self._log_bytes, self._grown_at = log_bytes, now_s
+        is_growing = self._began_at < self._grown_at and now_s - self._grown_at <= LOOK_S
+        self.is_running = is_growing and now_s - self._began_at < IMPORT_WAIT_MAX_S
+
+
 class BaseKeeper:
     """Stores a new base whenever one is due. It owns `board.base`.
 
@@ -90,6 +111,7 @@ class BaseKeeper:
         self._looked_at = self._repaired_at = self._retry_at = -math.inf
         self._pause_s = self._download_s = 0.0
         self._failure = ""
+        self._import = ImportWatch()
         self._blamed: list[str] = []
         """The members whose snapshot has failed, the most recent one last."""
 
@@ -103,6 +125,7 @@ class BaseKeeper:
             self._retry_at = -math.inf  # Without a base, no write of the new timeline can be restored.
         if time.monotonic() - self._looked_at > LOOK_S:
             self._look(span)
+        self._import.look(span.log_bytes, time.monotonic())
         confirmed = board.confirmed()
         if confirmed and confirmed[1].timeline_id == self._timeline_id and self._why_due(*confirmed):
             self._look(span)
@@ -139,7 +162,7 @@ class BaseKeeper:
             return "the archive is damaged"
         if contact.cluster_version > base.cluster_version:
             return "the cluster was upgraded"
-        if span.log_bytes - base.log_bytes > max(LOG_BYTES_MIN, base.size_bytes):
+        if span.log_bytes - base.log_bytes > max(LOG_BYTES_MIN, base.size_bytes) and not self._import.is_running:
             return "the log has outgrown the last one"
         if base.stamp.begin - contact.stamp.end > FUTURE_S:
             return "the last one has a time in the future"

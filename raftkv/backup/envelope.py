@@ -57,7 +57,7 @@ def wrap(name: str, content: bytes, keys: Sequence[bytes] = (), *, compresses: b
     if keys:
         salt = secrets.token_bytes(_SALT_BYTES)
         body = salt + _cipher(keys[0], salt).encrypt(_NONCE, body, head + name.encode())
-    return head + body + _digest(name, head + body)
+    return b"".join((head, body, _digest(name, head, body)))
 
 
 def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
@@ -67,8 +67,8 @@ def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
         Damage: the object was altered, or stored under another name.
         BackupError: the object needs another key, or a newer version of raftkv.
     """
-    head, body = data[:_HEAD_BYTES], data[_HEAD_BYTES:-_DIGEST_BYTES]
-    if not head.startswith(_MAGIC) or _digest(name, head + body) != data[-_DIGEST_BYTES:]:
+    head, body = data[:_HEAD_BYTES], memoryview(data)[_HEAD_BYTES:-_DIGEST_BYTES]
+    if not head.startswith(_MAGIC) or _digest(name, head, body) != data[-_DIGEST_BYTES:]:
         raise Damage(f"the object {name} is damaged: its digest does not match")
     format_, key_id = head[len(_MAGIC)], head[len(_MAGIC) + 1 :]
     if format_ != FORMAT:
@@ -82,8 +82,9 @@ def unwrap(name: str, data: bytes, keys: Sequence[bytes] = ()) -> bytes:
                 why = "the key file has the wrong key" if keys else "no key was given"
                 wanted = f"pass a --key-file with the key whose ID is {key_id.hex()}"
                 raise MissingKey(f"the object {name} is encrypted, and {why}; {wanted}")
-            body = _cipher(key, body[:_SALT_BYTES]).decrypt(_NONCE, body[_SALT_BYTES:], head + name.encode())
-        return zlib.decompress(body)
+            cipher = _cipher(key, bytes(body[:_SALT_BYTES]))
+            body = memoryview(cipher.decrypt(_NONCE, bytes(body[_SALT_BYTES:]), head + name.encode()))
+        return zlib.decompress(body, bufsize=len(body))
     except (InvalidTag, zlib.error):
         raise Damage(f"the object {name} was altered") from None
 
@@ -104,7 +105,7 @@ def _cipher(key: bytes, salt: bytes) -> AESGCM:
     return AESGCM(hmac.digest(key, b"object" + salt, "sha256"))
 
 
-def _digest(name: str, data: bytes) -> bytes:
-    digest = hashlib.sha256(name.encode() + b"\0")
-    digest.update(data)
+def _digest(name: str, head: bytes, body: bytes | memoryview) -> bytes:
+    digest = hashlib.sha256(name.encode() + b"\0" + head)
+    digest.update(body)
     return digest.digest()

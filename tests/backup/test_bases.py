@@ -1,0 +1,27 @@
+"""When a base waits for the end of an import."""
+
+from __future__ import annotations
+
+from raftkv.backup.bases import ImportWatch
+
+MB = 10**6
+
+
+def seconds_of_import(log_bytes_at):
+    watch, found = ImportWatch(), []
+    for second in range(1000):
+        watch.look(log_bytes_at(second), second)
+        found += [second] * watch.is_running
+    return found
+
+
+def test_an_import_ends_ten_seconds_after_its_last_write():
+    assert seconds_of_import(lambda second: 20 * MB * min(second, 30)) == list(range(2, 41))
+
+
+def test_a_lasting_load_delays_a_base_only_for_ten_minutes():
+    assert seconds_of_import(lambda second: 20 * MB * second) == list(range(2, 601))
+
+
+def test_a_long_log_that_grows_slowly_is_no_import():
+    assert seconds_of_import(lambda second: (900 + second) * MB) == []
