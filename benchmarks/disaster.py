@@ -8,6 +8,7 @@
     cost       the processor time of the members, with and without a backup
     import     one client writes values of 1 MB at full speed; counts the gaps, and the time until all can be restored
     day        the requests to restore and to verify a generated day with a write in every second
+    errors     runs, verifies and restores a backup while requests to S3 fail or break off (--s3 0.05)
 
 Each proof prints its progress to stderr and then one line of JSON, and fails if a write is lost or wrong.
 """
@@ -28,13 +29,14 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
 from statistics import median
 from typing import Any
 
 import raftkv
 from benchmarks.disaster_faults import TIMEOUTS, Killer, Outage, backing_up
+from benchmarks.disaster_s3 import minio, new_archive
 from benchmarks.disaster_sizes import day, import_
 from raftkv.backup.archive import Archive, base_name, no_progress
 from raftkv.backup.board import Options
@@ -71,8 +73,8 @@ def wait(condition: Callable[[], bool], what: str, deadline_s: float = 2 * TIMEO
 
 
 @contextmanager
-def sites(nodes: int = 3, earlier: str = "") -> Iterator[tuple[LocalCluster, SecondSite]]:
-    with LocalCluster.temporary(nodes=nodes, proxy=False) as cluster, SecondSite(cluster) as site:
+def sites(nodes: int = 3, earlier: str = "", archive: str = "") -> Iterator[tuple[LocalCluster, SecondSite]]:
+    with LocalCluster.temporary(nodes=nodes, proxy=False) as cluster, SecondSite(cluster, archive) as site:
         if earlier:
             cluster.use_command("n3", shlex.split(earlier))
         cluster.up()
@@ -122,7 +124,7 @@ class Load:
 
 
 def fire(options: argparse.Namespace, *, backs_up_again: bool) -> dict[str, float]:
-    with sites() as (cluster, site):
+    with sites(archive=new_archive(options.proxy)) as (cluster, site):
         site.start_backup()
         wait((site.directory / "standby" / NOTE).exists, "the standby")  # Its report to the members comes later.
         with Load(cluster, options.rate, options.value_bytes) as load:
@@ -393,6 +395,25 @@ def cost(options: argparse.Namespace) -> dict[str, Any]:
         return {"us_per_put_with": running, "us_per_put_without": paused, "percent": 100 * (running / paused - 1)}
 
 
+def errors(options: argparse.Namespace) -> dict[str, Any]:
+    with sites(nodes=1, archive=new_archive(options.proxy)) as (cluster, site):
+        site.start_backup("--interval", "100ms")
+        site.wait_until_restored()
+        with Load(cluster, options.rate, options.value_bytes):
+            time.sleep(options.seconds)
+        with Caller([cluster.endpoint("n1")], TIMEOUTS) as caller:
+            site.wait_until_restored(caller.call(paths.PUT, key=b"last").header.revision, deadline_s=LONG_S)
+            keys = list(caller.call(paths.RANGE, EVERYTHING).kvs)
+        with redirect_stdout(sys.stderr):
+            assert run(["backup", "verify", site.archive]) == 0
+            assert run(["backup", "restore", site.archive, "--data-dir", str(site.directory / "new")]) == 0
+        with closing(Archive.at(site.archive)) as archive:
+            assert _state_at(archive, LATEST, site.directory / "state")[1][0] == keys, "the restored keys differ"
+    fates = options.proxy.fates
+    return {"keys": len(keys), "requests": fates.total(), "failed": fates.total() - fates[""]}
+
+
+S3_PROOFS = ("fires", "import", "day", "errors")
 PROOFS = {
     "fires": fires,
     "take-over": take_over,
@@ -402,6 +423,7 @@ PROOFS = {
     "cost": cost,
     "import": import_,
     "day": day,
+    "errors": errors,
 }
 
 
@@ -417,9 +439,20 @@ def parse(arguments: list[str] | None = None) -> argparse.Namespace:
     )
     parser.add_argument("--with-backup", action="store_true", help="a fire also kills the backup process")
     parser.add_argument("--earlier", default="", help="serve command of an earlier release, upgraded among the points")
-    return parser.parse_args(arguments)
+    parser.add_argument("--s3", type=float, metavar="SHARE", help="use MinIO, and let this share of the requests fail")
+    parser.set_defaults(proxy=None)
+    options = parser.parse_args(arguments)
+    if options.s3 is None and options.proof == "errors":
+        options.s3 = 0.05
+    if options.s3 is not None and not (options.proof in S3_PROOFS and 0 <= options.s3 < 1):
+        parser.error(f"--s3 needs a share from 0 to below 1, and one of the proofs {', '.join(S3_PROOFS)}")
+    return options
+
+
+def prove(options: argparse.Namespace) -> dict[str, Any]:
+    with nullcontext() if options.s3 is None else minio(options.s3) as options.proxy:
+        return PROOFS[options.proof](options)
 
 
 if __name__ == "__main__":
-    chosen = parse()
-    print(json.dumps(json.loads(json.dumps(PROOFS[chosen.proof](chosen)), parse_float=lambda x: round(float(x), 3))))
+    print(json.dumps(json.loads(json.dumps(prove(parse())), parse_float=lambda x: round(float(x), 3))))

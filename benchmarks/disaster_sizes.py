@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import argparse
 import os
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import raftkv
+from benchmarks.disaster_faults import TIMEOUTS
+from benchmarks.disaster_s3 import Proxy, new_archive
 from raftkv.backup import health
-from raftkv.backup.archive import Archive, Span, no_progress, segment_name
+from raftkv.backup.archive import Archive, Span, in_parallel, no_progress, segment_name
 from raftkv.backup.board import Board, Contact, Options
 from raftkv.backup.envelope import wrap
 from raftkv.backup.merging import Merger
@@ -22,7 +25,8 @@ from raftkv.backup.verifying import verify
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.process import end_all, wait_until
 from raftkv.lab.cluster.second_site import SecondSite
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.net.caller import Caller
+from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.backup_pb2 import Position, Segment, Stamp
 from raftkv.raft.types import Entry, EntryKind
 from raftkv.wire import encode_entry_parts
@@ -32,11 +36,14 @@ VALUE_BYTES = 10**6
 
 
 def import_(options: argparse.Namespace) -> dict[str, Any]:
-    return {way: _import(options.megabytes, is_batched=way == "put_many") for way in ("put", "put_many")}
+    return {
+        way: _import(options.megabytes, new_archive(options.proxy), is_batched=way == "put_many")
+        for way in ("put", "put_many")
+    }
 
 
-def _import(count: int, *, is_batched: bool) -> dict[str, float]:
-    with LocalCluster.temporary(nodes=1, proxy=False) as cluster, SecondSite(cluster) as site:
+def _import(count: int, address: str, *, is_batched: bool) -> dict[str, float]:
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster, SecondSite(cluster, address) as site:
         cluster.up()
         site.start_backup()
         site.wait_until_restored()
@@ -48,19 +55,20 @@ def _import(count: int, *, is_batched: bool) -> dict[str, float]:
                 for key, value in values:
                     kv.put(key, value)
             revision = kv.put("last", "").revision
-        ended, archive = time.monotonic(), Archive.at(site.archive)
+        ended = time.monotonic()
+        with Caller([cluster.endpoint("n1")], TIMEOUTS) as caller:
 
-        def is_restorable() -> bool:
-            time.sleep(0.2)
-            span = archive.spans()[-1]
-            return isinstance(span, Span) and bool(span.bases) and span.last_revision >= revision
+            def is_stored() -> bool:
+                """Asks the member, because each look into the archive would download its last, large segment."""
+                time.sleep(0.2)
+                return any(one.stored_revision >= revision for one in caller.call(paths.NODE_REPORT).backups)
 
-        assert wait_until(is_restorable, 600), site.log_tail("run")
-        return {
-            "import_s": ended - began,
-            "restorable_after_s": time.monotonic() - ended,
-            "gaps": len(archive.spans()) - 1,
-        }
+            assert wait_until(is_stored, 600), site.log_tail("run")
+        after_s = time.monotonic() - ended
+        print(f"imported in {ended - began:.1f} s, and stored {after_s:.1f} s later", file=sys.stderr)
+        found = health.examine(Archive.at(site.archive), no_progress)
+        assert found.restorable[-1].last_revision >= revision, found.problems
+        return {"import_s": ended - began, "restorable_after_s": after_s, "gaps": len(found.spans) - 1}
 
 
 class _Counted(Directory):
@@ -78,7 +86,7 @@ class _Counted(Directory):
         return iter(found)
 
 
-def day(_options: argparse.Namespace) -> dict[str, Any]:
+def day(options: argparse.Namespace) -> dict[str, Any]:
     """Adds a generated day to a real archive, and merges it. The single segments remain, as before the next base."""
     with LocalCluster.temporary(nodes=1, proxy=False) as cluster, SecondSite(cluster) as site:
         cluster.up()
@@ -89,11 +97,16 @@ def day(_options: argparse.Namespace) -> dict[str, Any]:
         span = _with_a_day(Path(site.archive), first := archive.span(1))
         board = Board(span=span, base=span.bases[-1], contact=Contact(span.timeline.id, "", span.stamp, 0))
         Merger(archive, board, Options()).step()
+        if options.proxy:
+            archive = _uploaded(Path(site.archive), options.proxy)
+
+        def requests() -> int:
+            return options.proxy.fates.total() if options.proxy else place.requests
 
         def requests_of(work: Callable[[], object], expected: object) -> int:
-            place.requests = 0
+            before = requests()
             assert (found := work()) == expected, found
-            return place.requests
+            return requests() - before
 
         def restore(target: Target) -> int:
             with plan_for(archive, target, no_progress).restored(site.directory / "state", no_progress) as replay:
@@ -105,6 +118,17 @@ def day(_options: argparse.Namespace) -> dict[str, Any]:
             "restore_to_a_time": requests_of(lambda: restore(evening), first.last_revision + 80_000),
             "verify": requests_of(lambda: verify(archive, health.examine(archive, no_progress).spans, no_progress), []),
         }
+
+
+def _uploaded(root: Path, proxy: Proxy) -> Archive:
+    """Copy an archive into the bucket. No request fails meanwhile, because the pauses would add up to an hour."""
+    archive = Archive.at(new_archive(proxy))
+    names = [str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()]
+    print(f"uploading {len(names):,} objects, which takes some minutes", file=sys.stderr)
+    share, proxy.failing_share = proxy.failing_share, 0.0
+    assert all(in_parallel(lambda name: archive.place.put(name, (root / name).read_bytes()), names))
+    proxy.failing_share = share
+    return archive
 
 
 def _with_a_day(root: Path, span: Span) -> Span:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import disaster
+from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
@@ -19,6 +20,11 @@ def test_a_take_over_loses_only_what_it_announces_and_the_old_disks_list_it() ->
 
 def test_restores_match_the_cluster_across_an_election_a_compaction_and_a_killed_backup() -> None:
     assert disaster.points(disaster.parse(["points", "--count", "10"]))["timelines"] == 1
+
+
+@needs("minio")
+def test_a_backup_runs_verifies_and_restores_while_requests_to_s3_fail():
+    assert disaster.prove(disaster.parse(["errors", "--rate", "100"]))["failed"]
 
 
 def test_the_backup_continues_after_kills_at_its_first_steps() -> None:
