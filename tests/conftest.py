@@ -17,6 +17,8 @@ PARAMETER_CHARACTERS_MAX = 60
 
 # Without keys, botocore would ask the metadata service of a cloud. The nodes that tests start inherit the variable.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+# grpcio would print a line into the report whenever a test stops a server.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
 def pytest_configure() -> None:

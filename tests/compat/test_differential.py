@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import time
 from pathlib import Path
 
@@ -17,6 +16,8 @@ from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
+SEED = 1
+"""`make differential` tries other seeds."""
 SECONDS = 12.0
 
 
@@ -30,13 +31,13 @@ def get(key: bytes) -> Step:
 
 @needs("etcd", "etcdctl")
 def test_random_operations_watches_and_leases_get_etcds_answers(tmp_path: Path) -> None:
-    seed, end = random.randrange(10**6), time.monotonic() + SECONDS
+    end = time.monotonic() + SECONDS
 
-    run = random_run(tmp_path, seed=seed, wants_more=lambda sent: sent < 200 or time.monotonic() < end)
+    run = random_run(tmp_path, seed=SEED, wants_more=lambda sent: sent < 200 or time.monotonic() < end)
     if run.difference is not None:
         run = shrink(run, lambda steps: same_steps(tmp_path, steps), budget_s=60)
 
-    assert run.difference is None, f"seed {seed}\n{summary(run)}"
+    assert run.difference is None, summary(run)
     assert run.events > 0
 
 
