@@ -12,8 +12,9 @@ import pytest
 PACKAGE = Path(__file__).parent.parent / "raftkv"
 
 ROWS: dict[int, set[str]] = {
-    11: {"adapters", "testing", "embedded"},
-    10: {"cli", "lab"},
+    12: {"adapters", "testing", "embedded"},
+    11: {"cli", "lab"},
+    10: {"startup"},
     9: {"server.gateway", "server.metrics", "server.page"},
     8: {"backup", "server"},
     7: {"client", "aio", "offline"},

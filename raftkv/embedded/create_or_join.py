@@ -15,7 +15,7 @@ import logging
 import secrets
 import socket
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -25,7 +25,8 @@ from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, 
 from raftkv.net.connect_reason import reason_of
 from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2
-from raftkv.server.startup.certificates import open_peer_tls
+from raftkv.server.certificates import open_peer_tls
+from raftkv.server.startup.reachable import is_this_host
 from raftkv.transport import discovery
 from raftkv.transport.discovery import ask_for_roster
 
@@ -47,16 +48,6 @@ def own_url(urls: Sequence[str]) -> str:
     if len(own) > 1:
         raise ConfigError(f"join: {', '.join(own)} all lead to this host; set address= to this member's URL")
     return own[0] if own else ""
-
-
-def is_this_host(name: str) -> bool:
-    """Whether a host name or address belongs to this host. A socket is bound to it, and no packet is sent."""
-    with suppress(OSError, UnicodeError):
-        for family, _, _, _, address in socket.getaddrinfo(name, 0, type=socket.SOCK_DGRAM):
-            with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-                probe.bind(address)
-                return True
-    return False
 
 
 def address_towards(url: str) -> str:

@@ -21,16 +21,13 @@ import click
 
 from raftkv.cli.main import error_line
 from raftkv.cli.serve.command import ParsedFlag, ServeCommand, serve
-from raftkv.cli.serve.join import client_to_join
 from raftkv.cli.serve.log_format import log_formatter
 from raftkv.cli.serve.node_config import config_from
-from raftkv.cli.serve.node_process import run, run_loop
 from raftkv.config import ServerConfig
 from raftkv.embedded.backup import keep_backup
 from raftkv.embedded.create_or_join import (
     address_towards,
     cluster_to_join,
-    is_this_host,
     own_url,
     why_alone,
     why_foreign,
@@ -46,6 +43,9 @@ from raftkv.raft.quorum import majority
 from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
 from raftkv.server.startup.free_ports import free_ports_chosen
+from raftkv.server.startup.reachable import is_this_host
+from raftkv.startup.join import client_to_join
+from raftkv.startup.node_process import run, run_loop
 from raftkv.version import __version__
 
 log = logging.getLogger("raftkv")

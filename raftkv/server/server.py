@@ -38,10 +38,13 @@ from raftkv.node.snapshots import empty_directory
 from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.server.background.memory import LongCollections
+from raftkv.server.background.only_voter import STARTING, must_wait
+from raftkv.server.background.publish import with_current_host
 from raftkv.server.background.tasks import background_tasks
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.capacity import Capacity, OwnProfile
+from raftkv.server.certificates import open_peer_tls, open_tls
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
@@ -57,12 +60,9 @@ from raftkv.server.profiles import Profiles
 from raftkv.server.services.all_services import AllServices
 from raftkv.server.sources import MakeAnswers, Sources
 from raftkv.server.startup.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
-from raftkv.server.startup.certificates import open_peer_tls, open_tls
 from raftkv.server.startup.earlier_cluster import former_members_s
 from raftkv.server.startup.force_new_cluster import force_new_cluster
 from raftkv.server.startup.free_ports import with_known_peer_port
-from raftkv.server.startup.only_voter import STARTING, must_wait
-from raftkv.server.startup.reachable import with_current_host
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.promised_votes import has_promised_vote

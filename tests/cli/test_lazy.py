@@ -59,7 +59,7 @@ def test_a_command_imports_only_what_it_needs(arguments: list[str], unwanted: se
 
 def test_a_node_imports_neither_the_client_nor_cryptography_by_default() -> None:
     done = run_python(
-        "import sys, raftkv.cli.serve.node_config, raftkv.cli.serve.node_process\n"
+        "import sys, raftkv.cli.serve.node_config, raftkv.startup.node_process\n"
         "print('IMPORTED', *sorted(set(sys.modules) & {'raftkv.client', 'cryptography'}))"
     )
 

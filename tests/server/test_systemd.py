@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.cli.serve.systemd import Systemd
+from raftkv.startup.systemd import Systemd
 from tests.node.support import member
 from tests.server.process import READY, Servers, Serving
 from tests.support import eventually
@@ -139,7 +139,7 @@ def test_systemds_socket_may_be_abstract_and_is_not_inherited() -> None:
 
 
 def test_without_systemd_no_notification_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftkv.cli.serve.systemd.socket", None)  # Any use of it raises an error.
+    monkeypatch.setattr("raftkv.startup.systemd.socket", None)  # Any use of it raises an error.
     absent, threads = Systemd.from_environment({}, pid=1), set(threading.enumerate())
 
     with absent.starting():

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from raftkv.config import ServerConfig, TlsConfig
-from raftkv.server.startup.certificates import open_tls
+from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
 from tests.server.tls_port import Caller, serve
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from raftkv.config import ServerConfig, TlsConfig
 from raftkv.errors import ConfigError
 from raftkv.net.listeners.tls import Tls
-from raftkv.server.startup.certificates import open_tls
+from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
 from tests.server.tls_port import Caller, serve
 
@@ -125,7 +125,7 @@ def test_tls_flags_without_an_https_url_cause_a_warning(ca: Authority, caplog: p
 
 def test_a_node_without_tls_does_not_import_cryptography() -> None:
     code = (
-        "import sys; from raftkv.config import ServerConfig; from raftkv.server.startup.certificates import open_tls;"
+        "import sys; from raftkv.config import ServerConfig; from raftkv.server.certificates import open_tls;"
         "assert open_tls(ServerConfig()) is None; print('cryptography' in sys.modules)"
     )
 

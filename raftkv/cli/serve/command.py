@@ -21,8 +21,7 @@ from raftkv.cli.serve import etcd_flags
 from raftkv.cli.serve.etcd_flags import EtcdFlag
 from raftkv.cli.serve.flag_sources import gather, words_for
 from raftkv.cli.serve.log_format import set_up_logging
-from raftkv.cli.serve.node_config import config_from, with_reachable_host
-from raftkv.cli.serve.node_process import run, run_loop
+from raftkv.cli.serve.node_config import config_from
 from raftkv.cli.units import parse_size
 from raftkv.cli.version import show_version
 from raftkv.config import ServerConfig
@@ -31,6 +30,8 @@ from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
 from raftkv.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag
 from raftkv.server.startup.free_ports import free_ports_chosen
+from raftkv.server.startup.reachable import with_reachable_host
+from raftkv.startup.node_process import run, run_loop
 from raftkv.storage.data_dir import LOCK_FILE
 from raftkv.storage.owners import owner_kept
 

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from raftkv.cli.serve import join as joining
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError, DataLostError
@@ -27,9 +24,8 @@ from raftkv.serve_flags import (
     ServeFlag,
 )
 from raftkv.server.startup.bootstrap import stored_identity
-from raftkv.server.startup.reachable import are_same_places, find_reachable_host, own_addresses
-
-log = logging.getLogger("raftkv")
+from raftkv.server.startup.reachable import are_same_places
+from raftkv.startup import join as joining
 
 HEARTBEATS_A_TIMEOUT = 6
 """Ratio of the default election timeout to the default heartbeat interval."""
@@ -141,25 +137,6 @@ def _fitting_times(flags: dict[str, Any], given: Collection[str]) -> dict[str, i
     elif "heartbeat_interval" not in given:
         heartbeat_ms = min(heartbeat_ms, max(election_ms // HEARTBEATS_A_TIMEOUT, HEARTBEAT_MS_MIN))
     return {"heartbeat_interval": heartbeat_ms, "election_timeout": election_ms}
-
-
-def with_reachable_host(config: ServerConfig) -> ServerConfig:
-    """Replace wildcards such as 0.0.0.0 in advertised URLs by an address of this host, and log the result.
-
-    Raises:
-        ConfigError: this host has no address that other hosts can reach.
-    """
-    host = find_reachable_host(config, own_addresses())
-    if not host:
-        return config
-    found = replace(config, reachable_host=host)
-    for flag_name, told, given in (
-        ("--advertise-client-urls", found.client_urls, config.client_urls),
-        ("--initial-advertise-peer-urls", found.peer_urls, config.peer_urls),
-    ):
-        if told != given:
-            log.info("advertising %s instead of %s; set %s to change this", ",".join(told), ",".join(given), flag_name)
-    return found
 
 
 def _words(text: str) -> tuple[str, ...]:

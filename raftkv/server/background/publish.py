@@ -1,15 +1,20 @@
-"""Publishes this member's name and client URLs in the member table."""
+"""Publishes this member's name and URLs in the member table."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from typing import Any
 
+from raftkv.config import ServerConfig
 from raftkv.errors import RequestError
+from raftkv.net.addresses import has_wildcard, host_of, is_loopback
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.responses import submit_command
 from raftkv.state.auth import THE_NODE
 
 log = logging.getLogger("raftkv.server")
@@ -73,3 +78,42 @@ async def _wait_for_leader(node: Node, unreachable: Callable[[], Mapping[Any, st
             log.warning(
                 "waiting for a leader; %s", f"cannot reach {missing}" if missing else "an election is in progress"
             )
+
+
+async def publish_peer_urls(node: Node, urls: tuple[str, ...]) -> None:
+    """Write this member's peer URLs to the member table if they differ, so that later members can reach it."""
+    update = rpc_pb2.MemberUpdateRequest(ID=node.raft.node_id, peerURLs=sorted(urls))
+    while not node.stopped.done():
+        try:
+            members = await node.read(lambda machine: machine.members, timeout_s=PUBLISH_TIMEOUT_S)
+            if any(update.ID == member.ID and set(member.peerURLs) != set(urls) for member in members):
+                await submit_command(
+                    node, store_pb2.Command(member_update=update), Context(THE_NODE, PUBLISH_TIMEOUT_S)
+                )
+        except RequestError as error:
+            log.debug("cannot publish the peer URLs yet: %s", error)
+            await asyncio.sleep(PUBLISH_RETRY_S)
+        else:
+            return
+
+
+def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:
+    """Return `config` with the advertised host taken from the member table, if `member update` has moved this member
+    since `--initial-cluster` was written.
+    """
+    is_from_list = any(map(has_wildcard, config.initial_advertise_peer_urls or config.listen_peer_urls))
+    hosts = [host_of(url) for url in (member.peerURLs if member else ())]
+    if (
+        not config.reachable_host
+        or not is_from_list
+        or config.reachable_host in hosts
+        or not hosts
+        or is_loopback(hosts[0])
+    ):
+        return config
+    found = replace(config, reachable_host=hosts[0])
+    log.info(
+        "this member has moved since --initial-cluster was written: advertising %s to clients",
+        ", ".join(found.client_urls),
+    )
+    return found

@@ -14,7 +14,9 @@ from raftkv.raft.types import NodeId
 from raftkv.server.background.compaction import keep_compacting
 from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.background.memory import keep_giving_back
-from raftkv.server.background.publish import publish
+from raftkv.server.background.only_voter import confirm_only_voter
+from raftkv.server.background.outvoted import leave_when_outvoted
+from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
 from raftkv.server.background.settings import set_first
 from raftkv.server.background.space import SpaceAlarm
 from raftkv.server.background.tokens import tell_of_tokens
@@ -23,10 +25,7 @@ from raftkv.server.membership import (
 )
 from raftkv.server.parts import Parts
 from raftkv.server.services.all_services import AllServices
-from raftkv.server.startup.free_ports import publish_peer_urls
-from raftkv.server.startup.only_voter import confirm_only_voter
-from raftkv.server.startup.reachable import with_current_host
-from raftkv.server.startup.rebuilding import leave_when_outvoted, regain_vote
+from raftkv.server.startup.rebuilding import regain_vote
 from raftkv.transport.peer_calls import ask_for_hash
 
 PINNED_LOOK_S = 0.5

@@ -21,9 +21,9 @@ from raftkv.net.addresses import host_of, is_loopback, is_unix
 from raftkv.net.listeners.tls import Tls
 from raftkv.offline.stored_data import read_stored_data
 from raftkv.pb import peer_pb2
+from raftkv.server.certificates import open_peer_tls
 from raftkv.server.lineage_guard import LOST_DATA
 from raftkv.server.startup.bootstrap import ask_for_cluster, is_own_cluster
-from raftkv.server.startup.certificates import open_peer_tls
 from raftkv.server.tie_breakers import Credentials, Record, open_record, pattern_of_records
 from raftkv.storage import DataDir
 from raftkv.storage.set_aside import list_set_aside

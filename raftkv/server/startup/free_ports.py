@@ -6,8 +6,6 @@ peer port in the member table. A member that is alone takes a new port, and writ
 
 from __future__ import annotations
 
-import asyncio
-import logging
 import socket
 import sys
 from collections.abc import Iterator
@@ -16,20 +14,11 @@ from dataclasses import replace
 from typing import Any, Final
 
 from raftkv.config import ServerConfig
-from raftkv.errors import ListenError, RequestError
+from raftkv.errors import ListenError
 from raftkv.net.addresses import has_port_0, has_wildcard, port_of, with_port
-from raftkv.node import Node
-from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
-from raftkv.server.calls.context import Context
-from raftkv.server.calls.responses import submit_command
-from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import MemberTable
 
-log = logging.getLogger("raftkv.server")
-
-UPDATE_S: Final = 5.0
-UPDATE_AGAIN_S: Final = 0.5
 _FIELDS: Final = ("listen_client_urls", "listen_client_http_urls", "listen_metrics_urls", "listen_peer_urls")
 
 
@@ -76,18 +65,3 @@ def with_known_peer_port(config: ServerConfig, table: MemberTable, node: NodeId)
     wildcard = next(filter(has_wildcard, config.listen_peer_urls), None)
     listened = tuple(dict.fromkeys(with_port(wildcard, port_of(url)) for url in known)) if wildcard else known
     return replace(config, listen_peer_urls=listened, initial_advertise_peer_urls=known, has_chosen_peer_port=False)
-
-
-async def publish_peer_urls(node: Node, urls: tuple[str, ...]) -> None:
-    """Write this member's peer URLs to the member table if they differ, so that later members can reach it."""
-    update = rpc_pb2.MemberUpdateRequest(ID=node.raft.node_id, peerURLs=sorted(urls))
-    while not node.stopped.done():
-        try:
-            members = await node.read(lambda machine: machine.members, timeout_s=UPDATE_S)
-            if any(update.ID == member.ID and set(member.peerURLs) != set(urls) for member in members):
-                await submit_command(node, store_pb2.Command(member_update=update), Context(THE_NODE, UPDATE_S))
-        except RequestError as error:
-            log.debug("cannot publish the peer URLs yet: %s", error)
-            await asyncio.sleep(UPDATE_AGAIN_S)
-        else:
-            return

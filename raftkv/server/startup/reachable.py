@@ -14,7 +14,6 @@ from dataclasses import replace
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import has_wildcard, host_of, is_loopback
-from raftkv.pb import rpc_pb2
 
 log = logging.getLogger("raftkv.server")
 
@@ -45,28 +44,6 @@ def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> s
     raise ConfigError(
         "--initial-advertise-peer-urls: this host has only a loopback address; allowed: the address at which peers reach it"
     )
-
-
-def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:
-    """Return `config` with the advertised host taken from the member table, if `member update` has moved this member
-    since `--initial-cluster` was written.
-    """
-    is_from_list = any(map(has_wildcard, config.initial_advertise_peer_urls or config.listen_peer_urls))
-    hosts = [host_of(url) for url in (member.peerURLs if member else ())]
-    if (
-        not config.reachable_host
-        or not is_from_list
-        or config.reachable_host in hosts
-        or not hosts
-        or is_loopback(hosts[0])
-    ):
-        return config
-    found = replace(config, reachable_host=hosts[0])
-    log.info(
-        "this member has moved since --initial-cluster was written: advertising %s to clients",
-        ", ".join(found.client_urls),
-    )
-    return found
 
 
 def are_same_places(urls: Collection[str], others: Collection[str]) -> bool:
@@ -112,3 +89,32 @@ def _interface_addresses() -> list[str]:
                     answer = fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("256s", name.encode()))
                     found.append(socket.inet_ntoa(answer[20:24]))
     return [address for address in found if not is_loopback(address)]
+
+
+def with_reachable_host(config: ServerConfig) -> ServerConfig:
+    """Replace wildcards such as 0.0.0.0 in advertised URLs by an address of this host, and log the result.
+
+    Raises:
+        ConfigError: this host has no address that other hosts can reach.
+    """
+    host = find_reachable_host(config, own_addresses())
+    if not host:
+        return config
+    found = replace(config, reachable_host=host)
+    for flag_name, told, given in (
+        ("--advertise-client-urls", found.client_urls, config.client_urls),
+        ("--initial-advertise-peer-urls", found.peer_urls, config.peer_urls),
+    ):
+        if told != given:
+            log.info("advertising %s instead of %s; set %s to change this", ",".join(told), ",".join(given), flag_name)
+    return found
+
+
+def is_this_host(name: str) -> bool:
+    """Whether a host name or address belongs to this host. A socket is bound to it, and no packet is sent."""
+    with suppress(OSError, UnicodeError):
+        for family, _, _, _, address in socket.getaddrinfo(name, 0, type=socket.SOCK_DGRAM):
+            with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+                probe.bind(address)
+                return True
+    return False

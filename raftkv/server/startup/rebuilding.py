@@ -25,8 +25,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
-from contextlib import suppress
+from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 from shlex import quote
@@ -49,13 +48,10 @@ from raftkv.node.membership.members import STILL_RUNS, Members
 from raftkv.node.node import Node
 from raftkv.offline.stored_data import StoredData, read_stored_data
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
-from raftkv.raft.quorum import majority
-from raftkv.raft.types import NodeId
+from raftkv.server.certificates import open_peer_tls
 from raftkv.server.membership import dial_overrides
 from raftkv.server.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
-from raftkv.server.startup.certificates import open_peer_tls
 from raftkv.state.machine import MemberTable
-from raftkv.state.machine.alarms import Alarms
 from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
 from raftkv.storage import DataDir
 from raftkv.storage.peer_records import PeerUrls, peer_urls_of
@@ -71,7 +67,6 @@ TELL_AFTER_S = 2.0
 ASK_AGAIN_S = 0.5
 CHANGE_S = 5.0
 PROMOTE_AGAIN_S = 0.5
-LOOK_S = 1.0
 
 FREE_BYTES_MIN = 128 << 20
 """Disk space for the log and the database of an empty member."""
@@ -281,35 +276,6 @@ def _addresses(config: ServerConfig, urls: PeerUrls) -> list[str]:
         for name, known in urls.items()
         for url in known
     ]
-
-
-async def leave_when_outvoted(
-    node: Node, alarms: Callable[[], Alarms], connected: Callable[[], Collection[NodeId]]
-) -> None:
-    """Stop this node when the leader has found that this node's data differs from that of the other members.
-
-    Raises:
-        DataLostError: the data of a connected majority of the voters differs from this member's data.
-    """
-
-    def differs() -> bool:
-        others = node.raft.membership.voters.intersection(connected())
-        return is_outvoted(node.raft.node_id, others, alarms(), voters=len(node.raft.membership.voters))
-
-    while True:
-        if differs():
-            with suppress(RequestError):
-                # After a restart, this node might not have applied the entry that cleared the alarm yet.
-                await node.read(lambda _: None, timeout_s=CHANGE_S)
-                if differs():
-                    raise DataLostError("the data of this member differs from that of the others")
-        await asyncio.sleep(LOOK_S)
-
-
-def is_outvoted(member: NodeId, others: Collection[NodeId], alarms: Alarms, *, voters: int) -> bool:
-    """Return whether `member` has the CORRUPT alarm, and a connected majority of the voters has no such alarm."""
-    suspects = {one.member for one in alarms if one.kind == rpc_pb2.CORRUPT and one.by_itself}
-    return member in suspects and len(set(others) - suspects) >= majority(voters)
 
 
 async def regain_vote(node: Node, members: Members) -> None:

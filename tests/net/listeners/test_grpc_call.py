@@ -23,7 +23,7 @@ from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, PendingCall, Rpc
 from raftkv.pb.services import methods
 from raftkv.server.calls import dispatch
-from raftkv.server.startup.certificates import open_tls
+from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
 from tests.support import eventually, free_port
 

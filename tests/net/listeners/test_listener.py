@@ -19,7 +19,7 @@ from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.net.tls_config import TlsConfig
 from raftkv.pb.services import methods
-from raftkv.server.startup.certificates import open_tls
+from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
 from tests.support import PROGRAM_S, eventually, free_port
 

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import uvloop
 
-from raftkv.cli.serve.node_process import answers_of
 from raftkv.config import ServerConfig
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths, rpc_pb2
 from raftkv.server import Server
+from raftkv.startup.node_process import answers_of
 from tests.support import PROGRAM_S, eventually, free_port
 
 WATCHES = 10

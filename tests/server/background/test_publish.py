@@ -12,8 +12,7 @@ import pytest
 
 from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.background.publish import publish
-from raftkv.server.startup.reachable import with_current_host
+from raftkv.server.background.publish import publish, with_current_host
 from raftkv.state.auth import THE_NODE
 from tests.node.support import TIMEOUT_S, cluster, commands, settled
 

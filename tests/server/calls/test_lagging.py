@@ -11,6 +11,7 @@ import pytest
 
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.auth.authentication import Gate
+from raftkv.server.background.outvoted import leave_when_outvoted
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.services.auth import AuthService
@@ -19,7 +20,6 @@ from raftkv.server.services.kv import KvService
 from raftkv.server.services.lease import LeaseService
 from raftkv.server.services.maintenance import MaintenanceService
 from raftkv.server.services.snapshots import SnapshotStreams
-from raftkv.server.startup.rebuilding import leave_when_outvoted
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine.restoring import snapshot_status
 from tests.node.support import TIMEOUT_S, Member, cluster, commands, settled

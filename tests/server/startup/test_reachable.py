@@ -10,7 +10,8 @@ import pytest
 from raftkv.config import ServerConfig, member_id
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
-from raftkv.server.startup.reachable import find_reachable_host, with_current_host
+from raftkv.server.background.publish import with_current_host
+from raftkv.server.startup.reachable import find_reachable_host
 
 OWN = ["10.0.0.5", "fd00::5"]
 ANY_CLIENT, ANY_PEER = ("http://0.0.0.0:2379",), ("http://0.0.0.0:2380",)

@@ -13,7 +13,6 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from raftkv.cli.serve import join, node_process, systemd
 from raftkv.client.transport import channel
 from raftkv.errors import Unavailable
 from raftkv.net.listeners import listener
@@ -24,6 +23,7 @@ from raftkv.server import Answers, server
 from raftkv.server.background import tasks, tie_breaker
 from raftkv.server.services import report
 from raftkv.server.startup import earlier_cluster, force_new_cluster, rebuilding
+from raftkv.startup import join, node_process, systemd
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from raftkv.transport import dialing, failure_detection, transport

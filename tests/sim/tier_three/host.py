@@ -11,12 +11,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raftkv.cli.serve import node_process
 from raftkv.config import ServerConfig
 from raftkv.errors import DataLostError, RaftkvError
 from raftkv.node import Node
 from raftkv.server import Server
 from raftkv.server.startup.bootstrap import stored_identity
+from raftkv.startup import node_process
 from tests.sim.tier_three.network import HostProcess, Network
 
 if TYPE_CHECKING:

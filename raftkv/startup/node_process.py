@@ -16,8 +16,6 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 import uvloop
 
-from raftkv.cli.serve import join as joining
-from raftkv.cli.serve.systemd import Systemd
 from raftkv.config import ServerConfig
 from raftkv.server import Answers, Server, Sources
 from raftkv.server.background.memory import give_large_blocks_back
@@ -26,6 +24,8 @@ from raftkv.server.metrics import Metrics
 from raftkv.server.page import with_page
 from raftkv.server.startup.earlier_cluster import wait_for_earlier_cluster
 from raftkv.server.startup.rebuilding import REPAIRABLE, rebuilt
+from raftkv.startup import join as joining
+from raftkv.startup.systemd import Systemd
 from raftkv.version import ETCD_API_VERSION, __version__
 
 log = logging.getLogger("raftkv")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.pb import rpc_pb2
-from raftkv.server.startup.rebuilding import is_outvoted
+from raftkv.server.background.outvoted import is_outvoted
 from raftkv.state.machine import Alarm
 
 
