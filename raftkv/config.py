@@ -107,8 +107,6 @@ class ServerConfig:
     initial_cluster: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Peer URLs by name; if empty, the cluster starts with this node alone."""
     initial_cluster_state: str = "new"
-    is_joining: bool = False
-    """Whether the node gets the members from a running cluster (`--join`). `initial_cluster` is empty until then."""
     initial_cluster_token: str = DEFAULT_TOKEN
     voters: int | None = None
     """Number of voters to keep; None if not set. Like `replace_after_s`, it is ignored if the cluster settings already
@@ -122,12 +120,6 @@ class ServerConfig:
     tie_breaker_cert_file: Path | None = None
     tie_breaker_key_file: Path | None = None
     tie_breaker_login_file: Path | None = None
-    has_data: bool = False
-    """Whether the data directory contains a member's data. If so, the node's identity comes from this data, and not
-    from the `initial_*` settings.
-    """
-    data_lost: str = ""
-    """Why this member has lost its data and returns as a new member; empty if it has not."""
     force_new_cluster: bool = False
     auto_rebuild: bool = True
     strict_reconfig_check: bool = True
@@ -176,7 +168,6 @@ class ServerConfig:
             raise ConfigError(f"--zone: {self.zone!r}: at most {ZONE_CHARACTERS_MAX} characters, all printable")
         self._check_numbers()
         self._check_urls()
-        self._check_members()
 
     def _check_numbers(self) -> None:
         for flag in NODE_FLAGS:
@@ -218,9 +209,8 @@ class ServerConfig:
                     raise ConfigError(f"{flag}: {url} needs a certificate: {pair}, or {tls.flag('auto_tls')}")
                 flag_of_address[address] = flag
 
-    def _check_members(self) -> None:
-        if self.has_data:
-            return
+    def check_first_start(self, *, is_joining: bool = False) -> None:
+        """Raises ConfigError unless the settings describe a new member. A member with data ignores `initial_*`."""
         if self.force_new_cluster:
             raise ConfigError(
                 f"--force-new-cluster: {self.data_dir} has no data; allowed: the data of a surviving member, also after raftkv data put-back"
@@ -246,7 +236,7 @@ class ServerConfig:
                     f"the others reach {name}"
                 )
         unknown = sorted(set(self.peer_dial) - set(self.initial_cluster))
-        if unknown and not self.is_joining:
+        if unknown and not is_joining:
             raise ConfigError(
                 f"--peer-dial: {unknown[0]!r} is no member; --initial-cluster names {', '.join(self.members_by_name)}"
             )

@@ -36,7 +36,9 @@ def configured(monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], *flag
         monkeypatch.setenv(name, value)
     ctx = serve.make_context("serve", list(flags))
     assert ctx.obj.notes == []
-    return config_from(ctx.params, given=ctx.obj.where)
+    config = config_from(ctx.params, given=ctx.obj.where)
+    config.check_first_start(is_joining=bool(ctx.params["join"]))
+    return config
 
 
 def image_variables() -> dict[str, str]:

@@ -22,7 +22,9 @@ def three(name: str = "n1", **changes: Any) -> ServerConfig:
         "initial_cluster": THREE,
         "initial_advertise_peer_urls": THREE[name],
     }
-    return ServerConfig(**(options | changes))
+    config = ServerConfig(**(options | changes))
+    config.check_first_start()
+    return config
 
 
 def refusal(**changes: Any) -> str:
@@ -162,7 +164,7 @@ def test_a_member_name_that_etcd_accepts_is_accepted(name: str) -> None:
 
 def test_a_node_missing_from_its_initial_cluster_is_refused() -> None:
     with pytest.raises(ConfigError, match=r"names n1, n2, n3 but not this node, --name n4"):
-        ServerConfig(name="n4", initial_cluster=THREE)
+        ServerConfig(name="n4", initial_cluster=THREE).check_first_start()
 
 
 def test_advertised_peer_urls_must_match_the_initial_cluster() -> None:

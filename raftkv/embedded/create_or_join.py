@@ -26,7 +26,7 @@ from raftkv.net.connect_reason import reason_of
 from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2
 from raftkv.server.certificates import open_peer_tls
-from raftkv.server.startup.reachable import is_this_host
+from raftkv.startup.reachable import is_this_host
 from raftkv.transport import discovery
 from raftkv.transport.discovery import ask_for_roster
 

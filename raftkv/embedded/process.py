@@ -42,10 +42,11 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
 from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
-from raftkv.server.startup.free_ports import free_ports_chosen
-from raftkv.server.startup.reachable import is_this_host
+from raftkv.startup.facts import has_data
+from raftkv.startup.free_ports import free_ports_chosen
 from raftkv.startup.join import client_to_join
 from raftkv.startup.node_process import run, run_loop
+from raftkv.startup.reachable import is_this_host
 from raftkv.version import __version__
 
 log = logging.getLogger("raftkv")
@@ -167,8 +168,9 @@ class _Member:
         _set_up_logging(self._home.log, config)
         for note in flags.notes:
             log.warning("%s", note)
-        join: tuple[str, ...] = others if config.has_data else ()
-        if (others or self._settings.address) and not config.has_data:
+        self._had_data = has_data(config.data_dir)
+        join: tuple[str, ...] = others if self._had_data else ()
+        if (others or self._settings.address) and not self._had_data:
             join = await cluster_to_join(
                 config,
                 hosts,
@@ -228,7 +230,7 @@ class _Member:
             else:
                 voters, needed = len(node.raft.membership.voters), majority(len(self._settings.hosts) or 1)
                 # With a tie-breaker, one of two hosts can continue alone when the other host is lost.
-                if voters >= needed or (self._config.has_data and table.tie_breaker is not None):
+                if voters >= needed or (self._had_data and table.tie_breaker is not None):
                     await _wait_for_expiry(node)
                     self._attendance.tell("ready", name=self._config.name, version=__version__)
                     return

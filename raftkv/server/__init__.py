@@ -22,7 +22,6 @@ answered in any order (`services/batch_stream.py`).
 | `queues/` | locks and elections: queues of keys, built from ordinary transactions, watches and leases |
 | `background/` | background tasks, such as the alarms NOSPACE and CORRUPT; `tasks.py` lists them |
 | `gateway/`, `metrics/`, `page/` | plain HTTP, with an interface to the server in `sources.py` |
-| `startup/` | which member a node is, and what it does when its data is lost |
 | `server.py` | starts and stops a whole node: directories, log, state machine, core, transport and the above |
 
 An RPC method sees its caller only through `raftkv.net.listeners.call`, so the same method serves gRPC and JSON.

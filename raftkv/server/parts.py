@@ -23,6 +23,21 @@ from raftkv.transport import PeerTransport
 
 
 @dataclass(frozen=True, kw_only=True)
+class Start:
+    """What `raftkv.startup` has found out about this start.
+
+    Attributes:
+        is_new: whether this process has created the data directory.
+        data_lost: why this member returns as a new member; empty if it does not.
+        former_members_s: time to wait for a call from a member of an earlier cluster, before clients are served.
+    """
+
+    is_new: bool
+    data_lost: str
+    former_members_s: float
+
+
+@dataclass(frozen=True, kw_only=True)
 class Parts:
     """What `Server` has opened before it serves clients. `drill` is None without `--enable-drills`."""
 

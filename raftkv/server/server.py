@@ -22,7 +22,7 @@ from google.protobuf.message import Message
 
 from raftkv.config import ServerConfig
 from raftkv.disk import PinnedDirectory
-from raftkv.errors import ConfigError, DataLostError, StorageError, Unavailable
+from raftkv.errors import ConfigError, DataLostError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
@@ -39,8 +39,7 @@ from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.server.background.memory import LongCollections
 from raftkv.server.background.only_voter import STARTING, must_wait
-from raftkv.server.background.publish import with_current_host
-from raftkv.server.background.tasks import background_tasks
+from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.capacity import Capacity, OwnProfile
@@ -51,29 +50,23 @@ from raftkv.server.membership import (
     connected_peers,
     dial_overrides,
     members_of,
-    removed_error,
     reports_to,
     roster_of,
 )
-from raftkv.server.parts import Parts
+from raftkv.server.parts import Parts, Start
 from raftkv.server.profiles import Profiles
+from raftkv.server.readiness import wait_until_ready
 from raftkv.server.services.all_services import AllServices
 from raftkv.server.sources import MakeAnswers, Sources
-from raftkv.server.startup.bootstrap import check_owner, correct_first_members, find_origin, warn_of_other_members
-from raftkv.server.startup.earlier_cluster import former_members_s
-from raftkv.server.startup.force_new_cluster import force_new_cluster
-from raftkv.server.startup.free_ports import with_known_peer_port
 from raftkv.server.tie_breakers import Credentials
-from raftkv.state.machine import Bootstrap, StateMachine
-from raftkv.state.machine.promised_votes import has_promised_vote
+from raftkv.state.machine import Bootstrap, MemberTable, StateMachine
 from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
 from raftkv.storage.files import PinnedFiles
 from raftkv.storage.peer_records import peer_urls_of
-from raftkv.storage.refusal import record_refusal, recorded_refusal
+from raftkv.storage.refusal import record_refusal
 from raftkv.transport import PeerTransport
-from raftkv.transport.dialing import ClientContext
 from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR
 
@@ -95,18 +88,19 @@ FLIGHT_RECORD_CLOSE_S = 0.5
 
 
 class Server:
-    """Runs a node. Call `await start()`, then `await wait()`, and finally `await stop()`."""
+    """Runs a node. Call `take`, `load`, `start`, `wait` and `stop`, in this order."""
 
     def __init__(self, config: ServerConfig, *, answers: MakeAnswers) -> None:
         """Create a node. `answers` creates the handlers for plain HTTP requests.
 
         Raises:
-            ConfigError: assertions are disabled in Python, or this host cannot store the state.
+            ConfigError: assertions are disabled in Python, a certificate is invalid, or this host cannot store the state.
         """
         if not __debug__:
             raise ConfigError("python -O, PYTHONOPTIMIZE: a node needs its assertions, which protect the data")
         check_host()
         self._config = config
+        self._tls, self.peer_tls = open_tls(config), open_peer_tls(config)
         self._make_answers = answers
         self._is_stopping = False
         self._client_traffic = Traffic()
@@ -117,48 +111,40 @@ class Server:
         self._opened = AsyncExitStack()
         """Closes all open parts of the node, in the reverse order of their opening."""
 
-    async def start(self) -> None:
-        """Open the data and the ports. The cluster might have no leader yet. After a failure, nothing stays open.
+    def take(self, data_dir: DataDir) -> None:
+        """Take over an open data directory. From now on, only `close` or `stop` may unlock it."""
+        self._data_dir = data_dir
+        self._opened.callback(self._close_data_dir, data_dir)
+        self._directory = PinnedDirectory(data_dir.path)
+        data_dir.files = PinnedFiles(self._directory)
 
-        Raises:
-            ListenError: the node cannot listen on one of its ports.
-            StorageError: the data directory cannot be used, or its data is damaged.
-        """
-        try:
-            await self._open()
-        except OSError as error:
-            await self._opened.aclose()
-            raise StorageError(f"{error.filename or self._config.data_dir}: {error.strerror or error}") from error
-        except BaseException:
-            await self._opened.aclose()
-            raise
+    def load(self, bootstrap: Bootstrap | None) -> MemberTable:
+        """Read the state and the log, and return the member table. `bootstrap` is the first state of a new member."""
+        self._raft = self._open_state(self._data_dir, bootstrap)
+        return self._machine.records.table
 
-    async def _open(self) -> None:
-        tls = open_tls(self._config)
-        peer_tls = open_peer_tls(self._config)
-        data_dir, bootstrap = await self._open_data_dir(None if peer_tls is None else peer_tls.client_context)
-        raft = self._open_state(data_dir, bootstrap)
-        check_owner(self._config, data_dir.identity, self._machine.records.table)
-        warn_of_other_members(self._config, data_dir.identity, self._machine.records.table)
-        self._config = with_known_peer_port(self._config, self._machine.records.table, raft.node_id)
-        config = self._config = with_current_host(self._config, self._machine.records.table.member(raft.node_id))
-        if raft.node_id in self._machine.records.table.removed:
-            raise removed_error(data_dir.path, "its log says")
+    async def close(self) -> None:
+        """Close all that is open, after a start has failed."""
+        await self._opened.aclose()
+
+    async def start(self, config: ServerConfig, start: Start) -> None:
+        """Start the node, and open its ports. `config` has the final addresses. Raises ListenError."""
+        self._config = config
+        raft, data_dir = self._raft, self._data_dir
         applier = self._open_node(raft, data_dir)
-        parts = self._open_cluster(data_dir, peer_tls, is_new=bootstrap is not None)
+        parts = self._open_cluster(data_dir, start)
         self._services = AllServices(parts, self._opened, lambda: sum(one.untaken_bytes for one in self._listeners))
-        self._listeners = self._make_listeners(parts, tls)
+        self._listeners = self._make_listeners(parts, self._tls)
         for listener in self._listeners:
             self._opened.push_async_callback(listener.close, 0.0)
             listener.bind()
         if not config.force_new_cluster and must_wait(self.node, self._tie_breaker.port()):
             parts.guard.hold(STARTING)
         await self._transport.listen(config.listen_peer_urls)
-        is_alone = len(self.node.members) == 1
-        serve_at = asyncio.get_running_loop().time() + (former_members_s(config) if is_alone else 0.0)
+        serve_at = asyncio.get_running_loop().time() + start.former_members_s
         self.node.flight.attach(links=self._transport.links, sync_since=parts.log_writer.in_flight_since)
-        if config.data_lost:
-            self.node.flight.note("rebuild", reason=config.data_lost)
+        if start.data_lost:
+            self.node.flight.note("rebuild", reason=start.data_lost)
         self.node.start(
             log_writer=parts.log_writer,
             transport=to_peers(self._drill, self._transport),
@@ -170,27 +156,12 @@ class Server:
         await self._wait_for_former_members(serve_at)
         for listener in self._listeners:
             await listener.open()
+        self._publishing = self.in_background(publish_member(parts), "raftkv-publish")
         for name, work in background_tasks(parts, self._services):
-            self._in_background(work, f"raftkv-{name}")
+            self.in_background(work, f"raftkv-{name}")
         long_collections = LongCollections()
         gc.callbacks.append(long_collections)
         self._opened.callback(gc.callbacks.remove, long_collections)
-
-    async def _open_data_dir(self, tls: ClientContext | None) -> tuple[DataDir, Bootstrap | None]:
-        """Open or create the data directory. Also returns the first state of a new member."""
-        config = self._config
-        origin = await find_origin(config, tls)
-        data_dir = DataDir.open(config.data_dir, create=origin.identity)
-        self._opened.callback(self._close_data_dir, data_dir)
-        self._directory = PinnedDirectory(data_dir.path)
-        data_dir.files = PinnedFiles(self._directory)
-        bootstrap = origin.bootstrap or correct_first_members(config, data_dir)
-        if config.force_new_cluster and bootstrap is None:
-            await force_new_cluster(config, data_dir, tls)
-        if (refusal := recorded_refusal(data_dir.path)) is not None:
-            raise refusal
-        log.info("member %x of cluster %x", data_dir.identity.member_id, data_dir.identity.cluster_id)
-        return data_dir, bootstrap
 
     def _open_node(self, raft: Raft, data_dir: DataDir) -> Applier:
         """Create the node, and start the threads of its state machine and its log."""
@@ -222,23 +193,24 @@ class Server:
         post = self.node.inbox.post
         applier = Applier(self._machine, post, wanted=(raft.node_id, data_dir.incarnation))
         applier.start()
+        self._loaded.pop_all()  # From here on, the threads that use the state machine and the log close them.
         self._opened.push_async_callback(self._close_thread, "the state machine", applier.close)
         self._log_writer = WalWriter(self._wal, failed=lambda error: post(Failed(error)))
         self._opened.push_async_callback(self._close_thread, "the log", self._log_writer.close)
         return applier
 
-    def _open_cluster(self, data_dir: DataDir, peer_tls: Tls | None, *, is_new: bool) -> Parts:
+    def _open_cluster(self, data_dir: DataDir, start: Start) -> Parts:
         """Create the transport, and the parts that manage the members."""
         config, node_id = self._config, self.node.raft.node_id
         snapshot_dir = empty_directory(data_dir.path / "snapshots")
-        self._members = members_of(self.node, lambda: self._transport, is_strict=config.strict_reconfig_check)
+        self.members = members_of(self.node, lambda: self._transport, is_strict=config.strict_reconfig_check)
         guard = LineageGuard(
             self.node,
             self._machine,
             data_dir,
             PeerRecords(data_dir.path, files=data_dir.files),
             peer_urls=lambda: peer_urls_of(self.node.members, config.peer_urls),
-            is_new=is_new,
+            is_new=start.is_new,
         )
         guard.forget(self.node.removed)
         own_profile = OwnProfile(config, self.node, free_bytes=lambda: self._space.free_bytes)
@@ -259,7 +231,7 @@ class Server:
                 *(shared_rpc(path, self._ask_service) for path in self._shared_with_peers()),
             ],
             verify_snapshot=verify_snapshot,
-            tls=peer_tls,
+            tls=self.peer_tls,
             profile=own_profile,
             cluster_version=lambda: self._machine.records.cluster_version,
             election_timeout_s=config.election_timeout_ms / 1000,
@@ -269,12 +241,12 @@ class Server:
         versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,
-            peers=lambda: dict.fromkeys(self._members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
+            peers=lambda: dict.fromkeys(self.members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
             wait_s=lambda: profiles.agreed(lambda one: one.version_wait_s),
         )
         voters = VoterKeeper(
             self.node,
-            self._members,
+            self.members,
             settings=lambda: self._machine.records.settings,
             connected=lambda: connected_peers(self._transport),
             zones=lambda: {node_id: config.zone, **self._transport.zones()},
@@ -289,7 +261,7 @@ class Server:
             node=self.node,
             transport=self._transport,
             guard=guard,
-            members=self._members,
+            members=self.members,
             voters=voters,
             versions=versions,
             profiles=profiles,
@@ -350,7 +322,7 @@ class Server:
 
     async def _lead(self, change: store_pb2.MemberChange, timeout_s: float) -> store_pb2.MemberTable:
         """As the leader, carry out a membership change that another node has forwarded."""
-        return (await self._members.lead(change, timeout_s=timeout_s)).message()
+        return (await self.members.lead(change, timeout_s=timeout_s)).message()
 
     def _open_state(self, data_dir: DataDir, bootstrap: Bootstrap | None) -> Raft:
         """Open the state machine and the log, or neither, and create the Raft core from them."""
@@ -369,8 +341,7 @@ class Server:
                 self._machine,
                 random.Random(),
             )
-            # From here on, the threads that use the state machine and the log are responsible for closing them.
-            opened.pop_all()
+            self._loaded = self._opened.enter_context(opened.pop_all())
         return raft
 
     def _open_flight_record(self, data_dir: DataDir) -> flight_record.FlightRecord:
@@ -385,17 +356,12 @@ class Server:
 
     @property
     def config(self) -> ServerConfig:
-        """The settings in effect. `start` takes some addresses from the member table."""
+        """The settings in effect. Some addresses come from the member table."""
         return self._config
 
-    @property
-    def is_announced(self) -> bool:
-        """Whether the member table shows this member as it should stay: with its URLs, and with a promised vote."""
-        raft = self.node.raft
-        awaits_vote = has_promised_vote(raft.node_id) and not self._machine.records.settings.voters
-        is_learner = any(member.isLearner for member in self.node.members if raft.node_id == member.ID)
-        publishing = (task for task in self._background if task.get_name().startswith("raftkv-publish"))
-        return all(task.done() for task in publishing) and not (awaits_vote and is_learner)
+    async def wait_until_ready(self) -> None:
+        """See `raftkv.server.readiness`."""
+        await wait_until_ready(self.node, self._publishing)
 
     async def wait(self) -> None:
         """Wait until the node stops. Raises the error that stopped the node."""
@@ -433,11 +399,12 @@ class Server:
         """Refuse new connections, and close those that are still open after `grace_s`."""
         await asyncio.gather(*(listener.close(grace_s) for listener in self._listeners))
 
-    def _in_background(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def in_background(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         """Run a background task until the server stops. If a background task fails, the node stops."""
         task = asyncio.create_task(work, name=name)
         task.add_done_callback(self._background_done)
         self._background.append(task)
+        return task
 
     def _background_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:

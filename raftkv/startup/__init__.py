@@ -1,1 +1,20 @@
-"""The start of a member."""
+"""The start of a member: whether it resumes, creates a cluster, joins one, copies the data, waits or refuses.
+
+    ┌─► facts.py ──► decision.py ──► Wait, Add, Rebuild ───────────────────────────────────────────┐
+    │   directory,   a pure          Resume, Create, Join ─► opening.py ─► Server ─► data is lost ─┤
+    │   members,     function        Refuse ─► the process ends                                    │
+    │   tie-breaker                                                                                │
+    └──────────────────────────────── the loop in node_process.py ─────────────────────────────────┘
+
+| module | content |
+|---|---|
+| `bootstrap.py` | the identity and the first state of a new member |
+| `earlier_cluster.py` | signs that the cluster of a node without data exists already |
+| `join.py`, `rebuilding.py` | the steps `Add` and `Rebuild` |
+| `promotion.py` | how such a new member gets its vote |
+| `force_new_cluster.py` | `--force-new-cluster` |
+| `free_ports.py`, `reachable.py` | the addresses of this node |
+| `systemd.py` | notifications for systemd |
+
+Not implemented: a second rebuild in one process. The node then ends, and its supervisor starts it again.
+"""

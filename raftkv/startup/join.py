@@ -19,8 +19,6 @@ from typing import TYPE_CHECKING, Any, Final
 from raftkv.config import ServerConfig
 from raftkv.errors import (
     AUTH_FAILED,
-    LEARNER_NOT_READY,
-    NOT_A_LEARNER,
     PERMISSION_DENIED,
     TOO_MANY_LEARNERS,
     USER_NAME_EMPTY,
@@ -35,7 +33,6 @@ from raftkv.net.addresses import host_of, is_loopback
 from raftkv.net.client_tls import ClientTls, tls_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.listeners.ports import bound_sockets
-from raftkv.node import Node
 
 if TYPE_CHECKING:
     from raftkv.client.asynchronous import AsyncClient
@@ -118,44 +115,6 @@ async def with_members(config: ServerConfig, join: str) -> ServerConfig:
         except RequestError as error:
             log.warning("cannot read the members from %s: %s", join, error)
             return config
-
-
-async def vote_when_ready(config: ServerConfig, join: str, node: Node) -> None:
-    """Promote this learner as soon as it has caught up, unless the cluster keeps a fixed number of voters.
-
-    Unlike `regain_vote`, this adds a vote, so it goes through the API, which checks the login and writes the audit log.
-    """
-    member_id = node.raft.node_id
-    if await _voters_kept(node):
-        log.info("the cluster decides whether this member votes: raftkv cluster-size")
-        return
-    if node.raft.membership.is_voter(member_id):
-        return
-    async with client_to_join(config, ",".join((join, *config.client_urls))) as client:
-        while True:
-            try:
-                await client.promote_member(member_id)
-            except (FailedPrecondition, Unavailable, DeadlineExceeded) as error:
-                if error.message == NOT_A_LEARNER:
-                    return
-                if error.message != LEARNER_NOT_READY:
-                    log.debug("cannot be promoted yet: %s", error)
-            except RequestError as error:
-                log.warning("stays a learner: %s; later: raftkv member promote %x", error, member_id)
-                return
-            else:
-                log.info("has caught up, and is a voting member now")
-                return
-            await asyncio.sleep(LOOK_AGAIN_S)
-
-
-async def _voters_kept(node: Node) -> int:
-    """Return the number of voters that the cluster keeps; 0: every member that joins becomes a voter."""
-    while True:
-        try:
-            return await node.read(lambda machine: machine.records.settings.voters, timeout_s=CALL_S)
-        except (Unavailable, DeadlineExceeded):
-            await asyncio.sleep(LOOK_AGAIN_S)
 
 
 def _check(config: ServerConfig, members: Sequence[Member]) -> None:

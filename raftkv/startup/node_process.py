@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from typing import Any
 
 # Set this variable before gRPC is imported, to disable gRPC's own log lines, which would be mixed with those of the
@@ -22,9 +23,12 @@ from raftkv.server.background.memory import give_large_blocks_back
 from raftkv.server.gateway import Probes, client_answer, metrics_answer
 from raftkv.server.metrics import Metrics
 from raftkv.server.page import with_page
-from raftkv.server.startup.earlier_cluster import wait_for_earlier_cluster
-from raftkv.server.startup.rebuilding import REPAIRABLE, rebuilt
 from raftkv.startup import join as joining
+from raftkv.startup.decision import Add, Create, Facts, Join, Rebuild, Refuse, Resume
+from raftkv.startup.facts import check_start, next_step
+from raftkv.startup.opening import start_server
+from raftkv.startup.promotion import vote_when_ready
+from raftkv.startup.rebuilding import REPAIRABLE, rebuilt
 from raftkv.startup.systemd import Systemd
 from raftkv.version import ETCD_API_VERSION, __version__
 
@@ -65,59 +69,55 @@ async def run(
         accompany: coroutine function that runs alongside the node. When it returns, the node stops.
         waits_for: called with the reason if the node waits for other members before it starts.
     """
+    check_start(config, is_joining=bool(join))
     log.info("raftkv %s (etcd API %s)", __version__, ETCD_API_VERSION)
     systemd = Systemd.from_environment(os.environ, pid=os.getpid())
-    if join and not config.has_data:
-        with systemd.starting():  # A signal ends the process here, because no data is open yet.
-            config = await joining.added(config, join)
     loop, signalled = asyncio.get_running_loop(), asyncio.Event()
-
-    async def run_node() -> None:
-        for number in STOP_SIGNALS:
-            loop.add_signal_handler(number, signalled.set)
-        await _run_until(signalled, config, join, systemd, accompany)
-
-    try:
-        with systemd.starting():  # A signal ends the process here, because no data is open yet.
-            await wait_for_earlier_cluster(config, waits_for)
-        await run_node()
-    except REPAIRABLE as damage:
-        if signalled.is_set():
-            raise
-        for number in STOP_SIGNALS:
-            loop.remove_signal_handler(number)
-        with systemd.starting():  # No data is open here, so a signal can end the process at once.
-            if join and not config.initial_cluster:
-                config = await joining.with_members(config, join)
-            config = await rebuilt(config, damage)
-        await run_node()
+    known, data_lost = Facts(must_be_added=bool(join)), ""
+    while True:
+        with systemd.starting():  # A signal ends the process here, because no data is open.
+            step = await next_step(config, known, waits_for)
+        match step:
+            case Refuse(error):
+                raise error
+            case Add():
+                with systemd.starting():
+                    config, known = await joining.added(config, join), Facts()
+            case Rebuild(damage):
+                with systemd.starting():
+                    if join and not config.initial_cluster:
+                        config = await joining.with_members(config, join)
+                    config, known, data_lost = await rebuilt(config, damage), Facts(was_rebuilt=True), str(damage)
+            case Resume(origin) | Create(origin) | Join(origin):
+                for number in STOP_SIGNALS:
+                    loop.add_signal_handler(number, signalled.set)
+                try:
+                    with systemd.starting():
+                        server = await start_server(config, origin, answers=answers_of, data_lost=data_lost)
+                    return await _run_until(signalled, server, join, systemd, accompany)
+                except REPAIRABLE as error:
+                    if signalled.is_set():
+                        raise
+                    known = replace(known, damage=error)
+                for number in STOP_SIGNALS:
+                    loop.remove_signal_handler(number)
 
 
 async def _run_until(
     signalled: asyncio.Event,
-    config: ServerConfig,
+    server: Server,
     join: str,
     systemd: Systemd,
     accompany: Callable[[Server], Coroutine[Any, Any, None]] | None,
 ) -> None:
     """Run a node until `signalled` is set or `accompany` has returned. Raises the error that stops it earlier."""
-    with systemd.starting():
-        server = Server(config, answers=answers_of)
-        await server.start()
-    voting = asyncio.create_task(joining.vote_when_ready(config, join, server.node)) if join else None
     _log_ports(server.config)
-    accompanying = systemd.accompany(
-        server.node,
-        is_announced=lambda: server.is_announced,
-        # Programs that start etcd wait for these words.
-        on_ready=lambda: log.info("ready to serve client requests on %s", ", ".join(config.listen_client_urls)),
-    )
-    reporting = asyncio.ensure_future(accompanying)
+    server.in_background(vote_when_ready(server, join), "raftkv-promotion")
+    ready = server.in_background(_log_when_ready(server), "raftkv-readiness")
+    reporting = asyncio.ensure_future(systemd.accompany(server.node, ready))
     beside = () if accompany is None else (accompany(server),)
     waiting = [asyncio.ensure_future(one) for one in (server.wait(), signalled.wait(), reporting, *beside)]
     await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-    if voting is not None:
-        voting.cancel()
     reporting.cancel()  # A node that stops must not report that it is ready.
     systemd.tell("STOPPING=1", "STATUS=stopping")
     log.info("stopping%s", ": handing leadership over" if signalled.is_set() else "")
@@ -128,6 +128,12 @@ async def _run_until(
         if task.done() and not task.cancelled():
             task.result()
     log.info("stopped")
+
+
+async def _log_when_ready(server: Server) -> None:
+    await server.wait_until_ready()
+    if not server.node.stopped.done():  # Programs that start etcd wait for these words.
+        log.info("ready to serve client requests on %s", ", ".join(server.config.listen_client_urls))
 
 
 def _log_ports(config: ServerConfig) -> None:

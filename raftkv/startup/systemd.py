@@ -16,10 +16,9 @@ import asyncio
 import logging
 import socket
 import threading
-from collections.abc import Callable, Iterator, MutableMapping
+from collections.abc import Iterator, MutableMapping
 from contextlib import contextmanager, suppress
 
-from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.raft import RoleName
 
@@ -35,11 +34,6 @@ EXTEND_S = 30.0
 READ_DATA_S_MAX = 3600.0
 """After reading its data for this long, a node stops extending the start timeout, because the disk might hang."""
 _EXTEND = f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1e6:.0f}"
-ANSWER_S = 5.0
-"""Timeout, in seconds, of one linearizable read, which checks whether the cluster answers."""
-ANNOUNCE_S = 5.0
-"""A member that serves is ready after this time even if the member table does not show it, as with a full disk."""
-ANNOUNCE_LOOK_S = 0.01
 
 
 class Systemd:
@@ -89,66 +83,22 @@ class Systemd:
             if self._address:
                 thread.join()
 
-    async def accompany(
-        self,
-        node: Node,
-        *,
-        is_announced: Callable[[], bool] = lambda: True,
-        on_ready: Callable[[], None] = lambda: None,
-    ) -> None:
-        """Report the status until the node stops. Request more time until the member is ready, then report `READY=1`.
-
-        Args:
-            node: the running node.
-            is_announced: returns whether the member table shows this member.
-            on_ready: called once when the member is ready, also without systemd.
-        """
-        readiness = _wait_until_ready(node, is_announced, on_ready)
-        if not self._address:
-            await readiness
-            await asyncio.wait([node.stopped])
-            return
-        serving: asyncio.Task[None] | None = asyncio.create_task(readiness, name="raftkv-serves")
-        try:
-            while not node.stopped.done():
-                if serving is not None and serving.done():
-                    serving.result()
-                    # Send READY=1 again until systemd has accepted the message. Without READY=1, systemd would end the
-                    # node after the start timeout.
-                    if self.tell("READY=1"):
-                        log.debug("systemd was told that this member serves")
-                        serving = None
-                self._report(node, *(() if serving is None else (_EXTEND,)))
-                awaited = node.stopped if serving is None or serving.done() else serving
-                await asyncio.wait([awaited], timeout=self._look_s)
-        finally:
-            if serving is not None:
-                serving.cancel()
+    async def accompany(self, node: Node, ready: asyncio.Future[None]) -> None:
+        """Report the status until the node stops. Request more time until `ready` is done, then report `READY=1`."""
+        is_told = False
+        while self._address and not node.stopped.done():
+            # Send READY=1 until systemd has accepted it. Otherwise, it would end the node after the start timeout.
+            if ready.done() and not is_told and (is_told := self.tell("READY=1")):
+                log.debug("systemd was told that this member serves")
+            self._report(node, *(() if is_told else (_EXTEND,)))
+            await asyncio.wait([node.stopped if ready.done() else ready], timeout=self._look_s)
+        await asyncio.wait([node.stopped])
 
     def _report(self, node: Node, *others: str) -> None:
         status = status_of(node)
         news = [f"STATUS={status}"] if status != self._status else []
         if self.tell("WATCHDOG=1", *others, *news):
             self._status = status
-
-
-async def _wait_until_ready(node: Node, is_announced: Callable[[], bool], on_ready: Callable[[], None]) -> None:
-    await _serves(node)
-    now = asyncio.get_running_loop().time
-    end = now() + ANNOUNCE_S
-    while not (is_announced() or node.stopped.done()) and now() < end:
-        await asyncio.wait([node.stopped], timeout=ANNOUNCE_LOOK_S)
-    if not node.stopped.done():
-        on_ready()
-
-
-async def _serves(node: Node) -> None:
-    """Wait until a linearizable read has succeeded."""
-    while not node.stopped.done():
-        with suppress(RequestError):
-            await node.read(lambda machine: machine.revision, timeout_s=ANSWER_S)
-            return
-        await asyncio.sleep(LOOK_S / 10)
 
 
 def status_of(node: Node) -> str:

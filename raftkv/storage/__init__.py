@@ -60,7 +60,7 @@ written together. Records are atomic: after a crash, either all saves in a recor
 Not implemented
 ---------------
 - Single records are not repaired from peers. A member with a damaged record is replaced by a new, empty member
-  (`raftkv.server.startup.rebuilding`).
+  (`raftkv.startup.rebuilding`).
 - A node does not notice that its log was replaced by an older copy, which looks like a valid, shorter log. Only its
   peers can detect that (`peer_records`, `raftkv.lineage`).
 - Old segment files are not resized. After a change of `segment_bytes`, old files are deleted instead of being reused.

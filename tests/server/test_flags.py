@@ -17,6 +17,7 @@ from raftkv.cli.main import run
 from raftkv.cli.serve import command as serve
 from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2
+from raftkv.startup.facts import check_start
 from tests.server.grpc_api import Api
 from tests.server.process import Servers
 
@@ -126,6 +127,7 @@ def configured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Call
     seen: list[ServerConfig] = []
 
     async def remember(config: ServerConfig, *, join: str = "") -> None:
+        check_start(config, is_joining=bool(join))
         seen.append(config)
 
     def start(*flags: str) -> ServerConfig:

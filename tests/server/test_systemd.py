@@ -109,7 +109,8 @@ async def test_a_notification_is_repeated_if_systemds_socket_is_full(systemd: Li
             others.sendto(b"X_OTHERS=1", address)
     async with member(tmp_path) as this:
         await this.leads()
-        accompanying = asyncio.create_task(Teller(address, watchdog_s=0.1).accompany(this.node))
+        ready = asyncio.create_task(asyncio.sleep(0))
+        accompanying = asyncio.create_task(Teller(address, watchdog_s=0.1).accompany(this.node, ready))
         await eventually(lambda: "READY=1" in said)
 
         await asyncio.to_thread(systemd.wait_for, "READY=1")

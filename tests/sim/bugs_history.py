@@ -12,7 +12,7 @@ from raftkv.raft import follower
 from raftkv.server import lineage_guard, server
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.lineage_guard import LineageGuard
-from raftkv.server.startup import rebuilding
+from raftkv.startup import rebuilding
 from raftkv.storage import peer_records
 from tests.sim.planting import Planter, bug, nothing
 

@@ -272,6 +272,7 @@ def restore(
         initial_cluster=parse_initial_cluster(initial_cluster) if initial_cluster else {},
         initial_cluster_token=initial_cluster_token or DEFAULT_TOKEN,
     )
+    config.check_first_start()
     with Progress() as progress:
         progress.show(f"reading {path}")
         identity = make_data_dir(

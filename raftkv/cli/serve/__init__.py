@@ -1,1 +1,1 @@
-"""`raftkv serve`: reads flags from the command line, the environment and a file, and runs a node until a signal."""
+"""`raftkv serve`: reads flags from the command line, the environment and a file. `raftkv.startup` runs the node."""

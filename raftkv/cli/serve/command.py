@@ -29,9 +29,9 @@ from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
 from raftkv.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag
-from raftkv.server.startup.free_ports import free_ports_chosen
-from raftkv.server.startup.reachable import with_reachable_host
+from raftkv.startup.free_ports import free_ports_chosen
 from raftkv.startup.node_process import run, run_loop
+from raftkv.startup.reachable import with_reachable_host
 from raftkv.storage.data_dir import LOCK_FILE
 from raftkv.storage.owners import owner_kept
 

@@ -9,10 +9,10 @@ from typing import Any
 
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
 from raftkv.durations import parse_time
-from raftkv.errors import ConfigError, DataLostError
+from raftkv.errors import ConfigError
 from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
 from raftkv.net.tls_config import TlsConfig
-from raftkv.offline.restoring import refuse_start_beside_etcd, refuse_unfinished_restore
+from raftkv.offline.restoring import refuse_start_beside_etcd
 from raftkv.serve_flags import (
     CLIENT_TLS,
     ELECTION_TIMEOUT_MS_MAX,
@@ -23,9 +23,8 @@ from raftkv.serve_flags import (
     QUOTA_BYTES_MAX,
     ServeFlag,
 )
-from raftkv.server.startup.bootstrap import stored_identity
-from raftkv.server.startup.reachable import are_same_places
 from raftkv.startup import join as joining
+from raftkv.startup.reachable import are_same_places
 
 HEARTBEATS_A_TIMEOUT = 6
 """Ratio of the default election timeout to the default heartbeat interval."""
@@ -37,7 +36,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
 
     Raises:
         ConfigError: a value is wrong; the message names the flag and the allowed values.
-        DataDirError: the node would start with an empty store, although data is waiting to be restored or migrated.
+        DataDirError: --data-dir is not set, and only etcd's default directory exists.
     """
     flags = flags | _fitting_times(flags, given)
     if flags["join"]:
@@ -48,7 +47,6 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
             f"--name: {flags['name']!r} contains '/', so a --data-dir is needed: the default is NAME.raftkv"
         )
     data_dir = Path(flags["data_dir"] or f"{flags['name']}.raftkv")
-    refuse_unfinished_restore(data_dir)
     if not flags["data_dir"]:
         refuse_start_beside_etcd(flags["name"])
     fields = _fields(NODE_FLAGS, flags)
@@ -68,10 +66,8 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     return ServerConfig(
         **fields,
         data_dir=data_dir,
-        has_data=_has_data(data_dir),
         host_whitelist=tuple(set(_words(flags["host_whitelist"])) - {"*"}),
         initial_cluster=initial_cluster,
-        is_joining=bool(flags["join"]),
         auto_compaction_s=retention_s,
         auto_compaction_revisions=revisions,
         audit_log=flags["audit_log"],
@@ -108,13 +104,6 @@ def _parsed(row: ServeFlag, value: Any) -> Any:
     if row.value == "FILE":
         return Path(value) if value else None
     return _words(value) if row.value in LISTS else value
-
-
-def _has_data(data_dir: Path) -> bool:
-    try:
-        return stored_identity(data_dir) is not None
-    except DataLostError:  # The node reports the lost data later, when it starts.
-        return True
 
 
 def _retention(mode: str, text: str) -> tuple[float, int]:

@@ -25,24 +25,27 @@ from raftkv.server.membership import (
 )
 from raftkv.server.parts import Parts
 from raftkv.server.services.all_services import AllServices
-from raftkv.server.startup.rebuilding import regain_vote
 from raftkv.transport.peer_calls import ask_for_hash
 
 PINNED_LOOK_S = 0.5
 
 
+async def publish_member(parts: Parts) -> None:
+    """Write this member's name and URLs to the member table."""
+    config = parts.config
+    if config.has_chosen_peer_port:
+        await publish_peer_urls(parts.node, config.peer_urls)
+    await publish(
+        parts.node,
+        name=config.name,
+        client_urls=lambda member: with_current_host(config, member).client_urls,
+        unreachable=parts.transport.unreachable,
+    )
+
+
 def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
     """Yield the name and the coroutine of each task. Reordering them changes what a simulator seed reproduces."""
     config, node, machine, transport = parts.config, parts.node, parts.machine, parts.transport
-    publishing = publish(
-        node,
-        name=config.name,
-        client_urls=lambda member: with_current_host(config, member).client_urls,
-        unreachable=transport.unreachable,
-    )
-    yield "publish", publishing
-    if config.has_chosen_peer_port:
-        yield "publish-peer-urls", publish_peer_urls(node, config.peer_urls)
     yield "lineage", parts.guard.run(transport.announce)
     yield "founder", parts.guard.record_founder()
     yield "directory", _watch_directory(parts.directory)
@@ -63,7 +66,6 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "memory", keep_giving_back()
     if config.auto_rebuild:
         yield "outvoted", leave_when_outvoted(node, lambda: machine.records.alarms, lambda: connected_peers(transport))
-    yield "regain-vote", regain_vote(node, parts.members)
     yield "tokens", tell_of_tokens(node, services.gate.take_used, token_ttl_s=config.auth_token_ttl_s)
     yield "users", services.gate.keep_users_fresh()
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))

@@ -10,7 +10,7 @@
 
 Every record has a unique name, which consists of the cluster's ID and a random ID. Many clusters can therefore store
 their tie-breaker records at the same address. A new record never uses the name of an abandoned record. Before a node
-creates a cluster, it looks for a record with the cluster's ID (`raftkv.server.startup.earlier_cluster`).
+creates a cluster, it looks for a record with the cluster's ID (`raftkv.startup.earlier_cluster`).
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ content of the records:
 - The hashes of all leases, with their deadlines and keys, must add up to another sum in the file.
 
 If the state is damaged, the check raises CorruptionError. A node neither uses nor repairs a damaged state: instead,
-`raftkv.server.startup.rebuilding` replaces the member.
+`raftkv.startup.rebuilding` replaces the member.
 """
 
 from __future__ import annotations

@@ -18,8 +18,9 @@ import uvloop
 from raftkv.config import ServerConfig
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths, rpc_pb2
-from raftkv.server import Server
+from raftkv.startup.bootstrap import first_member
 from raftkv.startup.node_process import answers_of
+from raftkv.startup.opening import start_server
 from tests.support import PROGRAM_S, eventually, free_port
 
 WATCHES = 10
@@ -55,8 +56,7 @@ async def main(directory: Path) -> None:
         listen_client_urls=(f"http://127.0.0.1:{port}",),
         listen_peer_urls=(f"http://127.0.0.1:{free_port()}",),
     )
-    server = Server(config, answers=answers_of)
-    await server.start()
+    server = await start_server(config, first_member(config), answers=answers_of)
     gc.disable()
     try:
         await asyncio.to_thread(watch_and_close, port)

@@ -18,8 +18,9 @@ from raftkv.config import ServerConfig
 from raftkv.errors import DataLostError
 from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
-from raftkv.server.startup.earlier_cluster import wait_for_earlier_cluster
 from raftkv.server.tie_breakers import Credentials, open_record
+from raftkv.startup.decision import Create, Facts, Step
+from raftkv.startup.facts import next_step
 from raftkv.transport.discovery import ask_for_roster
 from tests.server.process import Servers, Serving, servers_in
 from tests.support import free_port, wait_for
@@ -45,10 +46,10 @@ async def create_record(config: ServerConfig) -> None:
     await record.close()
 
 
-async def waiting(config: ServerConfig) -> tuple[asyncio.Task[None], str]:
+async def waiting(config: ServerConfig) -> tuple[asyncio.Task[Step], str]:
     """Start the check, and return it with the reason why it waits."""
     reasons = asyncio.Queue[str]()
-    check = asyncio.create_task(wait_for_earlier_cluster(config, reasons.put_nowait))
+    check = asyncio.create_task(next_step(config, Facts(), reasons.put_nowait))
     async with asyncio.timeout(WAIT_S):
         return check, await reasons.get()
 
@@ -58,7 +59,7 @@ async def test_a_new_cluster_beside_the_records_of_other_clusters_does_not_wait(
 ) -> None:
     (tmp_path / "ties" / "7-1").mkdir(parents=True)
 
-    await wait_for_earlier_cluster(config, pytest.fail)
+    assert isinstance(await next_step(config, Facts(), pytest.fail), Create)
 
 
 @pytest.mark.long
@@ -72,7 +73,7 @@ async def test_a_node_does_not_create_a_cluster_that_has_a_record_until_the_reco
     shutil.rmtree(next((tmp_path / "ties").iterdir()))
 
     async with asyncio.timeout(WAIT_S):
-        await check
+        assert isinstance(await check, Create)
 
 
 @pytest.mark.long
@@ -84,14 +85,14 @@ async def test_a_node_waits_while_the_tie_breaker_cannot_be_read(config: ServerC
     (tmp_path / "ties").mkdir()
 
     async with asyncio.timeout(WAIT_S):
-        await check
+        assert isinstance(await check, Create)
 
 
 async def test_one_of_several_first_members_does_not_wait_for_the_tie_breaker(config: ServerConfig) -> None:
     """It cannot create the cluster without a majority of them."""
     members = {"n1": config.listen_peer_urls, "n2": (f"http://127.0.0.1:{free_port()}",)}
 
-    await wait_for_earlier_cluster(replace(config, initial_cluster=members), pytest.fail)
+    assert isinstance(await next_step(replace(config, initial_cluster=members), Facts(), pytest.fail), Create)
 
 
 async def test_a_waiting_node_learns_from_a_running_member_that_it_has_lost_its_data(config: ServerConfig) -> None:
@@ -104,10 +105,10 @@ async def test_a_waiting_node_learns_from_a_running_member_that_it_has_lost_its_
         config.peer_urls[0].removeprefix("http://"), peer_pb2.Roster(cluster_id=config.cluster_id, table=table)
     )
 
-    with pytest.raises(DataLostError) as lost:
-        async with asyncio.timeout(WAIT_S):
-            await check
-    assert lost.value.peer_urls == ["http://10.0.0.2:2380"]
+    async with asyncio.timeout(WAIT_S):
+        lost = (await check).damage
+    assert isinstance(lost, DataLostError)
+    assert lost.peer_urls == ["http://10.0.0.2:2380"]
 
 
 def shown(node: Serving) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from raftkv.node import recover_raft
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
 from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.server.startup.force_new_cluster import DONE_FILE, force_new_cluster
+from raftkv.startup.force_new_cluster import DONE_FILE, force_new_cluster
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.storage import DataDir, Identity, Wal
 from tests.server.process import Servers, Serving
@@ -99,7 +99,7 @@ def test_force_new_cluster_refuses_a_directory_without_data(tmp_path: Path) -> N
     with pytest.raises(
         ConfigError, match=r"--force-new-cluster: .* has no data; allowed: the data of a surviving member"
     ):
-        ServerConfig(data_dir=tmp_path / "none", force_new_cluster=True)
+        ServerConfig(data_dir=tmp_path / "none", force_new_cluster=True).check_first_start()
 
 
 class Three:

@@ -13,11 +13,10 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.cli.serve.command import serve
-from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.offline.restoring import restore, snapshot_of_member
+from raftkv.startup.facts import check_start, has_data
 from raftkv.state.machine.export import exported
 from raftkv.storage import DataDir
 from tests.server.process import Servers
@@ -63,8 +62,9 @@ def interrupt_restore(backup: Path, data: Path, number: signal.Signals, *, renam
     assert done.returncode in (130, -number)
 
 
-def configure_node(data: Path) -> ServerConfig:
-    return config_from(serve.make_context("serve", ["--data-dir", str(data)]).params, given=())
+def starts_with_data(data: Path) -> bool:
+    check_start(ServerConfig(data_dir=data))
+    return has_data(data)
 
 
 def names_in(directory: Path) -> list[str]:
@@ -84,10 +84,10 @@ def test_an_interrupted_restore_prevents_the_start_until_it_is_repeated(
     assert bool(list(tmp_path.rglob("data.mdb"))) == (number is signal.SIGKILL)
 
     with pytest.raises(DataDirError, match=UNFINISHED):
-        configure_node(data)
+        starts_with_data(data)
     restore(backup, ServerConfig(data_dir=data))
 
-    assert configure_node(data).has_data
+    assert starts_with_data(data)
     assert (names_in(tmp_path), names_in(data)) == (["data"], COMPLETE)
 
 
@@ -100,7 +100,7 @@ def test_scratch_directories_in_other_places_and_of_earlier_releases_count_too(
     (tmp_path / mark / "state").mkdir(parents=True)
 
     with pytest.raises(DataDirError, match=UNFINISHED):
-        configure_node(data)
+        starts_with_data(data)
     restore(backup, ServerConfig(data_dir=data))
 
     assert (names_in(tmp_path), names_in(data)) == (["data"], COMPLETE)
@@ -123,7 +123,7 @@ def test_a_member_with_data_starts_beside_the_remains_of_a_restore(backup: Path,
     restore(backup, ServerConfig(data_dir=tmp_path))
     (tmp_path / ".data.restoring-k2j_8x0q").mkdir()
 
-    assert configure_node(tmp_path).has_data
+    assert starts_with_data(tmp_path)
 
 
 def test_a_repeated_restore_that_is_refused_still_prevents_the_start(tmp_path: Path) -> None:
@@ -134,7 +134,7 @@ def test_a_repeated_restore_that_is_refused_still_prevents_the_start(tmp_path: P
         restore(tmp_path / "wrong.db", ServerConfig(data_dir=tmp_path / "data"))
 
     with pytest.raises(DataDirError, match=UNFINISHED):
-        configure_node(tmp_path / "data")
+        starts_with_data(tmp_path / "data")
 
 
 def test_a_restore_does_not_take_the_log_of_a_member_for_its_own_remains(backup: Path, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from raftkv.config import ServerConfig, member_id
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.publish import with_current_host
-from raftkv.server.startup.reachable import find_reachable_host
+from raftkv.startup.reachable import find_reachable_host
 
 OWN = ["10.0.0.5", "fd00::5"]
 ANY_CLIENT, ANY_PEER = ("http://0.0.0.0:2379",), ("http://0.0.0.0:2380",)
@@ -83,7 +83,7 @@ MOVED = rpc_pb2.Member(peerURLs=["http://10.0.0.9:2380"])
     ],
 )
 def test_a_moved_member_advertises_its_new_address_unless_flags_set_it(flags: dict[str, Any], clients: str) -> None:
-    config = ServerConfig(name="n1", has_data=True, initial_cluster=THREE, listen_client_urls=ANY_CLIENT, **flags)
+    config = ServerConfig(name="n1", initial_cluster=THREE, listen_client_urls=ANY_CLIENT, **flags)
     config = replace(config, reachable_host=find_reachable_host(config, OWN))
 
     assert with_current_host(config, MOVED).client_urls == (clients,)
@@ -105,7 +105,9 @@ def test_initial_cluster_decides_the_address_of_a_node_that_listens_everywhere()
 
 def test_a_wildcard_address_of_another_member_is_refused() -> None:
     with pytest.raises(ConfigError, match=r"^--initial-cluster: n2 at http:.*: is a wildcard address"):
-        ServerConfig(name="n1", listen_peer_urls=THREE["n1"], initial_cluster={**THREE, "n2": ANY_PEER})
+        ServerConfig(
+            name="n1", listen_peer_urls=THREE["n1"], initial_cluster={**THREE, "n2": ANY_PEER}
+        ).check_first_start()
 
 
 def test_a_joining_node_without_a_reachable_address_is_refused() -> None:

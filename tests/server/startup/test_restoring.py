@@ -30,7 +30,7 @@ from raftkv.errors import (
 from raftkv.lab.cluster import LocalCluster
 from raftkv.offline.restoring import restore, snapshot_of_member
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.startup.bootstrap import correct_first_members
+from raftkv.startup.bootstrap import correct_first_members
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.export import export_chunks, read_export
 from raftkv.state.machine.restoring import snapshot_status
@@ -309,7 +309,7 @@ def test_a_restored_node_keeps_its_data_with_another_initial_cluster(
     small: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     restore(small, config(tmp_path / "data"))
-    other = replace(config(tmp_path / "data"), has_data=True, initial_cluster={"n1": ("http://10.0.0.1:2380",)})
+    other = replace(config(tmp_path / "data"), initial_cluster={"n1": ("http://10.0.0.1:2380",)})
     data_dir = DataDir.open(tmp_path / "data", create=None)
 
     with monkeypatch.context() as patch:

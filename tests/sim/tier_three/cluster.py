@@ -74,7 +74,7 @@ class Cluster:
         for name in names:
             join = "" if name in founders else ",".join(f"http://{other}:2379" for other in names if other != name)
             listed = founders if len(founders) > 1 and not join else {}
-            config = replace(_at(name, common), name=name, initial_cluster=listed, is_joining=bool(join))
+            config = replace(_at(name, common), name=name, initial_cluster=listed)
             self.hosts.append(Host(config, join, network, self.disks, self.checks, say))
 
     def programs(self) -> list[Program]:
@@ -82,7 +82,7 @@ class Cluster:
 
     def clone(self, host: Host) -> Host:
         """Start a copy of a host at another address."""
-        config = replace(_at(f"clone{len(self.clones)}", host.config), has_data=True, initial_cluster={})
+        config = replace(_at(f"clone{len(self.clones)}", host.config), initial_cluster={})
         clone = Host(config, "", self.network, self.disks, self.checks, self.say)
         clone.disk = self.disks.copy(host.disk)
         self.clones.append(clone)
@@ -173,5 +173,4 @@ def _at(address: str, config: ServerConfig) -> ServerConfig:
         config,
         listen_client_urls=(f"http://{address}:2379",),
         listen_peer_urls=(f"http://{address}:2380",),
-        has_data=True,  # Skips the check of the flags until the host starts.
     )

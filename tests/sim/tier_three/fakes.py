@@ -22,8 +22,7 @@ from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server import Answers, server
 from raftkv.server.background import tasks, tie_breaker
 from raftkv.server.services import report
-from raftkv.server.startup import earlier_cluster, force_new_cluster, rebuilding
-from raftkv.startup import join, node_process, systemd
+from raftkv.startup import earlier_cluster, force_new_cluster, join, node_process, rebuilding
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from raftkv.transport import dialing, failure_detection, transport
@@ -120,6 +119,8 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
     replaced = {
         server: {
             "Applier": partial(_Applier, network, looked_at),
+            # Readiness only causes a log line here, and its reads would change what each seed reproduces.
+            "wait_until_ready": lambda *_: asyncio.sleep(0),
             "WalWriter": partial(_Log, network),
             "gc": SimpleNamespace(collect=_nothing, freeze=_nothing, callbacks=[]),
             "random": SimpleNamespace(Random=lambda: random.Random(rng.getrandbits(64))),
@@ -143,8 +144,6 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         Pace: {"_ping": _nothing},
         transport: {"DIAL_WAIT_MAX_S": 1.0},
         join: {"bound_sockets": network.bound_sockets},
-        # Readiness only causes a log line here, and its reads would change what each seed reproduces.
-        systemd: {"_wait_until_ready": lambda *_: asyncio.sleep(0)},
         node_process: {
             "answers_of": lambda _: Answers(clients=listener.NOTHING_BUT_GRPC, monitors=listener.NOTHING_BUT_GRPC)
         },

@@ -15,7 +15,6 @@ from raftkv.config import ServerConfig
 from raftkv.errors import DataLostError, RaftkvError
 from raftkv.node import Node
 from raftkv.server import Server
-from raftkv.server.startup.bootstrap import stored_identity
 from raftkv.startup import node_process
 from tests.sim.tier_three.network import HostProcess, Network
 
@@ -125,8 +124,7 @@ class Host:
                     refused.append(server.node.raft.node_id)
 
         try:
-            has_data = stored_identity(program.disk) is not None
-            config = replace(self.config, data_dir=program.disk, has_data=has_data, force_new_cluster=force_new_cluster)
+            config = replace(self.config, data_dir=program.disk, force_new_cluster=force_new_cluster)
             await node_process.run(config, join=self.join, accompany=accompany)
         except RaftkvError as error:
             if not program.is_dead:
@@ -140,7 +138,7 @@ class Host:
 
     def join_instead(self, other: Host) -> None:
         """Change the flags, so that the node joins the cluster of another host."""
-        self.config = replace(self.config, initial_cluster={}, is_joining=True)
+        self.config = replace(self.config, initial_cluster={})
         self.join = f"http://{other.address}:2379"
 
     def crash(self, *, is_silent: bool = False) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from raftkv.server.startup import rebuilding
+from raftkv.startup import rebuilding
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
 from tests.sim.schedule import Schedule

@@ -44,15 +44,14 @@ from raftkv.errors import (
 from raftkv.lineage import Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
 from raftkv.node.health.watchdogs import free_bytes
-from raftkv.node.membership.members import STILL_RUNS, Members
-from raftkv.node.node import Node
+from raftkv.node.membership.members import STILL_RUNS
 from raftkv.offline.stored_data import StoredData, read_stored_data
-from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
+from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.server.membership import dial_overrides
-from raftkv.server.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
+from raftkv.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
 from raftkv.state.machine import MemberTable
-from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
+from raftkv.state.machine.successors import current_member, rebuilding
 from raftkv.storage import DataDir
 from raftkv.storage.peer_records import PeerUrls, peer_urls_of
 from raftkv.storage.set_aside import list_set_aside, set_aside
@@ -66,7 +65,6 @@ QUORUM_WAIT_S = 30.0
 TELL_AFTER_S = 2.0
 ASK_AGAIN_S = 0.5
 CHANGE_S = 5.0
-PROMOTE_AGAIN_S = 0.5
 
 FREE_BYTES_MIN = 128 << 20
 """Disk space for the log and the database of an empty member."""
@@ -130,8 +128,6 @@ async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
             members[other.name if other.name and other.name not in members else f"{other.ID:x}"] = tuple(other.peerURLs)
     return replace(
         config,
-        has_data=False,
-        data_lost=str(damage),
         force_new_cluster=False,
         initial_cluster=members,
         initial_cluster_state="existing",
@@ -276,19 +272,3 @@ def _addresses(config: ServerConfig, urls: PeerUrls) -> list[str]:
         for name, known in urls.items()
         for url in known
     ]
-
-
-async def regain_vote(node: Node, members: Members) -> None:
-    """If this member has replaced a voter, make it a voter again as soon as it has caught up.
-
-    If the cluster has a setting for the number of voters, the leader decides who votes.
-    """
-    while has_lost_vote(MemberTable(tuple(node.members), node.removed), node.raft.node_id):
-        try:
-            if not await node.read(lambda machine: machine.records.settings.voters, timeout_s=CHANGE_S):
-                await members.change(store_pb2.MemberChange(promote=node.raft.node_id), timeout_s=CHANGE_S)
-                log.info("has caught up, and votes again")
-                return
-        except RequestError as error:
-            log.debug("cannot be promoted yet: %s", error)
-        await asyncio.sleep(PROMOTE_AGAIN_S)

@@ -16,12 +16,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from pathlib import Path
-from shlex import quote
+from dataclasses import dataclass
 
 from raftkv.config import ServerConfig, cluster_id
-from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError
+from raftkv.errors import DataDirError, PeerError
 from raftkv.net.addresses import dial_address, is_tls
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.raft.types import HardState, Membership
@@ -35,10 +33,6 @@ from raftkv.transport.discovery import ask_for_roster
 
 log = logging.getLogger("raftkv.server")
 
-JOIN_WAIT_S = 10.0
-"""Maximum time for a joining node to find a member whose member table already contains the new node."""
-ASK_AGAIN_S = 0.2
-
 
 @dataclass(frozen=True, slots=True)
 class Origin:
@@ -48,52 +42,15 @@ class Origin:
     bootstrap: Bootstrap | None
 
 
-def stored_identity(data_dir: Path) -> Identity | None:
-    """Return the member whose data is in a directory, if any. Raises DataDirError if its identity is unreadable."""
-    has_state = (data_dir / "state" / DATA_FILE).exists()
-    return DataDir.identity_in(data_dir) if has_state else None
-
-
-async def find_origin(config: ServerConfig, tls: ClientContext | None) -> Origin:
-    """Determine which member of the cluster this node is. `tls` is for asking the other members.
-
-    Raises:
-        ConfigError: this node must join an existing cluster, which does not list it.
-        DataLostError: this member has run before, and its data is missing.
-        PeerError: this node must join an existing cluster, but no member answers.
-        DataDirError: the data cannot be read.
-    """
-    known = stored_identity(config.data_dir)
-    if known is not None:
-        return Origin(known, None)
-    if config.initial_cluster_state == "new":
-        roster = await ask_for_cluster(config, tls)
-        member = None if roster is None else _own_member(config, roster)
-        # A member publishes its client URLs when it starts, so a member without client URLs has never started.
-        if roster is None or member is None or (member.ID == config.member_id and not member.clientURLs):
-            return _first_member(config, roster)
-    else:
-        roster, member = await _ask_until_known(config, tls)
-    stored = DataDir.identity_in(config.data_dir)
-    if member.name or (stored is not None and member.ID != stored.member_id):
-        raise DataLostError(
-            f"{config.data_dir}: it has lost its data: member {member.ID:x} ({member.name or config.name}) has run before"
-        )
-    identity = Identity(roster.cluster_id, member.ID, config.name)
+def added_member(config: ServerConfig, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> Origin:
+    """Return the origin of a member that was added to a running cluster."""
     bootstrap = Bootstrap(
         cluster_id=roster.cluster_id,
         members=list(roster.table.members),
         membership=Membership(),  # This node receives the list of voters when it receives the leader's log.
         removed=frozenset(roster.table.removed),
     )
-    return Origin(identity, bootstrap)
-
-
-async def ask_for_cluster(config: ServerConfig, tls: ClientContext | None) -> peer_pb2.Roster | None:
-    """Ask the other first members whether the cluster exists. Returns the newest member table; None if none runs."""
-    answers = await ask_members(peer_addresses(config), tls)
-    rosters = [one for one in answers if isinstance(one, peer_pb2.Roster) and is_own_cluster(config, one)]
-    return max(rosters, key=freshness, default=None)
+    return Origin(Identity(roster.cluster_id, member.ID, config.name), bootstrap)
 
 
 def freshness(roster: peer_pb2.Roster) -> tuple[bool, int]:
@@ -110,11 +67,7 @@ def is_own_cluster(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     return roster.cluster_id == config.cluster_id or MemberTable.of(roster.table).has_had(config.member_id)
 
 
-def _own_member(config: ServerConfig, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
-    return next((one for one in roster.table.members if set(one.peerURLs) == set(config.peer_urls)), None)
-
-
-def _first_member(config: ServerConfig, roster: peer_pb2.Roster | None = None) -> Origin:
+def first_member(config: ServerConfig, roster: peer_pb2.Roster | None = None) -> Origin:
     """Return the origin of a member that has never started. `roster` is None if no other member runs."""
     members, membership = config.initial_members(), config.initial_membership()
     number = config.cluster_id
@@ -143,7 +96,8 @@ def correct_first_members(config: ServerConfig, data_dir: DataDir) -> Bootstrap 
     waiting = _members_without_leader(data_dir)
     if waiting == 0 or (waiting > 1 and not config.initial_cluster):
         return None
-    origin = _first_member(replace(config, has_data=False))
+    config.check_first_start()
+    origin = first_member(config)
     log.info("the flags for a new cluster have changed before it had a leader: this member starts over")
     data_dir.start_over(origin.identity)
     return origin.bootstrap
@@ -209,28 +163,6 @@ def _members_without_leader(data_dir: DataDir) -> int:
         machine.close(commit=False)
 
 
-async def _ask_until_known(config: ServerConfig, tls: ClientContext | None) -> tuple[peer_pb2.Roster, rpc_pb2.Member]:
-    """Ask the other members until one lists this node. They might not have applied its addition yet."""
-    addresses = peer_addresses(config)
-    if not addresses:
-        raise ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask, or --join")
-    end = asyncio.get_running_loop().time() + JOIN_WAIT_S
-    while True:
-        answers = await ask_members(addresses, tls)
-        rosters = [answer for answer in answers if isinstance(answer, peer_pb2.Roster)]
-        if rosters:
-            roster = max(rosters, key=freshness)
-            member = _own_member(config, roster)
-            if member is not None:
-                return roster, member
-        if asyncio.get_running_loop().time() > end:
-            if rosters:
-                raise ConfigError(_not_expected(config))
-            missing = "; ".join(str(answer) for answer in answers)
-            raise PeerError(f"cannot join: no member of the cluster answers: {missing}")
-        await asyncio.sleep(ASK_AGAIN_S)
-
-
 def peer_addresses(config: ServerConfig) -> list[str]:
     """Return the addresses for connections to the other members in `--initial-cluster`."""
     return [
@@ -259,11 +191,3 @@ def dial_address_of(url: str, elsewhere: str | None) -> str:
     if elsewhere is None:
         return dial_address(url)
     return f"https://{elsewhere}" if is_tls(url) else elsewhere
-
-
-def _not_expected(config: ServerConfig) -> str:
-    urls = ",".join(config.peer_urls)
-    return (
-        f"--initial-cluster-state: existing: the cluster has no member with the peer URLs {urls}; "
-        f"add it first: raftkv member add {quote(config.name)} --peer-urls={urls}"
-    )

@@ -30,8 +30,8 @@ from raftkv.raft import RaftConfig
 from raftkv.raft.ready import Save
 from raftkv.raft.types import Entry, EntryKind, HardState, Membership, NodeId, SavedMark
 from raftkv.server.membership import dial_overrides
-from raftkv.server.startup.bootstrap import ask_members, dial_address_of
 from raftkv.server.tie_breakers import Credentials, open_record
+from raftkv.startup.bootstrap import ask_members, dial_address_of
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.members import after_change
 from raftkv.storage import DataDir, Wal

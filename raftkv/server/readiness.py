@@ -1,0 +1,39 @@
+"""A member is ready when the cluster answers through it, and the member table shows it as it should stay."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from raftkv.errors import RequestError
+from raftkv.node import Node
+from raftkv.state.machine.promised_votes import has_promised_vote
+
+ANSWER_S = 5.0
+"""Timeout, in seconds, of one linearizable read, which checks whether the cluster answers."""
+ANNOUNCE_S = 5.0
+"""A member that serves is ready after this time even if the member table does not show it, as with a full disk."""
+ANNOUNCE_LOOK_S = 0.01
+READ_AGAIN_S = 0.1
+
+
+async def wait_until_ready(node: Node, publishing: asyncio.Future[None]) -> None:
+    """Wait until the member is ready, or has stopped. `publishing` writes its URLs to the member table."""
+    own = node.raft.node_id
+    awaits_vote = not await voters_kept(node) and has_promised_vote(own)
+    now = asyncio.get_running_loop().time
+    end = now() + ANNOUNCE_S
+    while not node.stopped.done() and now() < end:
+        is_learner = any(member.isLearner for member in node.members if own == member.ID)
+        if publishing.done() and not (awaits_vote and is_learner):
+            return
+        await asyncio.wait([node.stopped], timeout=ANNOUNCE_LOOK_S)
+
+
+async def voters_kept(node: Node) -> int:
+    """Wait for a linearizable read of the number of voters that the cluster keeps; 0: not set, or the node stopped."""
+    while not node.stopped.done():
+        with suppress(RequestError):
+            return await node.read(lambda machine: machine.records.settings.voters, timeout_s=ANSWER_S)
+        await asyncio.sleep(READ_AGAIN_S)
+    return 0

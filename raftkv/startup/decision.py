@@ -1,0 +1,168 @@
+"""Decides the next step of a starting node. `decide` reads from top to bottom, and does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from shlex import quote
+from typing import Final
+
+from raftkv.config import ServerConfig
+from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError, RaftkvError
+from raftkv.pb import peer_pb2, rpc_pb2
+from raftkv.server.lineage_guard import LOST_DATA
+from raftkv.startup.bootstrap import Origin, added_member, first_member, freshness, is_own_cluster, peer_addresses
+from raftkv.storage import Identity
+
+JOIN_WAIT_S: Final = 10.0
+"""Maximum time for a joining node to find a member whose member table already contains the new node."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    """What a starting node has found out.
+
+    Attributes:
+        damage: the error that has shown that the data is damaged, outdated or missing.
+        was_rebuilt: whether this process has already replaced its member.
+        owner: the member to which the data directory belongs.
+        has_data: whether the directory also has a database.
+        must_be_added: whether the node has `--join`, and has not asked the cluster to add it yet.
+        set_aside: why data that was set aside forbids a new cluster.
+        record: why the tie-breaker's records forbid a new cluster.
+        answers: the member table, or the error, of each other member in `--initial-cluster`.
+        caller: the member table of a member of this cluster that has called while this node was waiting.
+        waited_s: time since the node first asked the other members.
+    """
+
+    damage: RaftkvError | None = None
+    was_rebuilt: bool = False
+    owner: Identity | None = None
+    has_data: bool = False
+    must_be_added: bool = False
+    set_aside: DataDirError | None = None
+    record: str = ""
+    answers: Sequence[peer_pb2.Roster | PeerError] = ()
+    caller: peer_pb2.Roster | None = None
+    waited_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Resume:
+    """Run as the member whose data is in the directory."""
+
+    origin: Origin
+
+
+@dataclass(frozen=True, slots=True)
+class Create:
+    """Run as one of the first members of a cluster."""
+
+    origin: Origin
+
+
+@dataclass(frozen=True, slots=True)
+class Join:
+    """Run as a member that was added to a running cluster."""
+
+    origin: Origin
+
+
+@dataclass(frozen=True, slots=True)
+class Add:
+    """Ask the cluster in `--join` to add this node, and decide again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rebuild:
+    """Ask the other members to replace this member, set its data aside, and decide again."""
+
+    damage: RaftkvError
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Decide again later. A wait without a time limit has a `reason` for the operator."""
+
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Refuse:
+    """End the process, and change nothing."""
+
+    error: RaftkvError
+
+
+Step = Resume | Create | Join | Add | Rebuild | Wait | Refuse
+
+
+def decide(config: ServerConfig, facts: Facts) -> Step:
+    if facts.damage is not None:
+        return _repair(facts, facts.damage)
+    if facts.owner is not None and facts.has_data:
+        return Resume(Origin(facts.owner, None))
+    if facts.must_be_added:
+        return Add()
+    rosters = [one for one in facts.answers if isinstance(one, peer_pb2.Roster)]
+    if config.initial_cluster_state == "existing":
+        return _with_existing_cluster(config, facts, max(rosters, key=freshness, default=None))
+    ours = [one for one in rosters if is_own_cluster(config, one)]
+    return _with_new_cluster(config, facts, max(ours, key=freshness, default=None))
+
+
+def _with_existing_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster | None) -> Step:
+    if not peer_addresses(config):
+        return Refuse(
+            ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask, or --join")
+        )
+    if roster is not None and (member := _own_member(config, roster)) is not None:
+        return _as_listed(config, facts, roster, member)
+    if facts.waited_s <= JOIN_WAIT_S:  # The others might not have applied the addition of this node yet.
+        return Wait()
+    if roster is not None:
+        return Refuse(ConfigError(_not_expected(config)))
+    missing = "; ".join(map(str, facts.answers))
+    return Refuse(PeerError(f"cannot join: no member of the cluster answers: {missing}"))
+
+
+def _with_new_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster | None) -> Step:
+    if isinstance(facts.set_aside, DataLostError):
+        return _repair(facts, facts.set_aside)
+    if facts.set_aside is not None:
+        return Refuse(facts.set_aside)
+    if facts.caller is not None and len(config.members_by_name) == 1:
+        others = [one for one in facts.caller.table.members if set(one.peerURLs).isdisjoint(config.peer_urls)]
+        urls = [url for one in others for url in one.peerURLs]
+        return _repair(facts, DataLostError(f"{config.data_dir}: {LOST_DATA}", peer_urls=urls))
+    if roster is None:
+        return Wait(facts.record) if facts.record and facts.caller is None else Create(first_member(config))
+    member = _own_member(config, roster)
+    # A member publishes its client URLs when it starts, so a member without client URLs has never started.
+    if member is None or (member.ID == config.member_id and not member.clientURLs):
+        return Create(first_member(config, roster))
+    return _as_listed(config, facts, roster, member)
+
+
+def _as_listed(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> Step:
+    """Decide for a node without data whose peer URLs are those of `member`."""
+    if member.name or (facts.owner is not None and member.ID != facts.owner.member_id):
+        who = f"member {member.ID:x} ({member.name or config.name})"
+        return _repair(facts, DataLostError(f"{config.data_dir}: it has lost its data: {who} has run before"))
+    return Join(added_member(config, roster, member))
+
+
+def _repair(facts: Facts, damage: RaftkvError) -> Step:
+    return Refuse(damage) if facts.was_rebuilt else Rebuild(damage)
+
+
+def _own_member(config: ServerConfig, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
+    return next((one for one in roster.table.members if set(one.peerURLs) == set(config.peer_urls)), None)
+
+
+def _not_expected(config: ServerConfig) -> str:
+    urls = ",".join(config.peer_urls)
+    return (
+        f"--initial-cluster-state: existing: the cluster has no member with the peer URLs {urls}; "
+        f"add it first: raftkv member add {quote(config.name)} --peer-urls={urls}"
+    )

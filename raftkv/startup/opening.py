@@ -1,0 +1,68 @@
+"""Opens the data of a member, makes the checks that need this data, and starts a `Server` on it."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import AsyncExitStack
+
+from raftkv.config import ServerConfig
+from raftkv.errors import StorageError
+from raftkv.server import MakeAnswers, Server
+from raftkv.server.background.publish import with_current_host
+from raftkv.server.membership import removed_error
+from raftkv.server.parts import Start
+from raftkv.startup.bootstrap import Origin, check_owner, correct_first_members, warn_of_other_members
+from raftkv.startup.earlier_cluster import former_members_s
+from raftkv.startup.force_new_cluster import force_new_cluster
+from raftkv.startup.free_ports import with_known_peer_port
+from raftkv.storage import DataDir
+from raftkv.storage.refusal import recorded_refusal
+
+log = logging.getLogger("raftkv.server")
+
+
+async def start_server(config: ServerConfig, origin: Origin, *, answers: MakeAnswers, data_lost: str = "") -> Server:
+    """Return a running server, whose cluster might have no leader yet. After a failure, nothing stays open.
+
+    Raises:
+        ConfigError: a flag does not fit the data or this host.
+        ListenError: the node cannot listen on one of its ports.
+        MemberRemovedError: the member was removed from its cluster.
+        StorageError: the data directory cannot be used, or its data is damaged or was refused.
+    """
+    async with AsyncExitStack() as on_failure:
+        try:
+            server = Server(config, answers=answers)
+            on_failure.push_async_callback(server.close)
+            await _start(server, origin, data_lost)
+        except OSError as error:
+            raise StorageError(f"{error.filename or config.data_dir}: {error.strerror or error}") from error
+        on_failure.pop_all()
+    return server
+
+
+async def _start(server: Server, origin: Origin, data_lost: str) -> None:
+    config, tls = server.config, None if server.peer_tls is None else server.peer_tls.client_context
+    data_dir = DataDir.open(config.data_dir, create=origin.identity)
+    server.take(data_dir)
+    bootstrap = origin.bootstrap or correct_first_members(config, data_dir)
+    if config.force_new_cluster and bootstrap is None:
+        await force_new_cluster(config, data_dir, tls)
+    if (refusal := recorded_refusal(data_dir.path)) is not None:
+        raise refusal
+    identity = data_dir.identity
+    log.info("member %x of cluster %x", identity.member_id, identity.cluster_id)
+    table = server.load(bootstrap)
+    check_owner(config, identity, table)
+    warn_of_other_members(config, identity, table)
+    if identity.member_id in table.removed:
+        raise removed_error(data_dir.path, "its log says")
+    config = with_known_peer_port(config, table, identity.member_id)
+    config = with_current_host(config, table.member(identity.member_id))
+    is_alone = len(table.members) == 1
+    start = Start(
+        is_new=bootstrap is not None,
+        data_lost=data_lost,
+        former_members_s=former_members_s(config, has_data=origin.bootstrap is None) if is_alone else 0.0,
+    )
+    await server.start(config, start)

@@ -1,0 +1,63 @@
+"""A learner that has joined with `--join`, or has replaced a voter, asks for its vote when it has caught up."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from raftkv.errors import NOT_A_LEARNER, DeadlineExceeded, FailedPrecondition, RequestError, Unavailable
+from raftkv.node import Node
+from raftkv.pb import store_pb2
+from raftkv.server import Server
+from raftkv.server.readiness import voters_kept
+from raftkv.startup.join import CALL_S, client_to_join
+from raftkv.state.machine import MemberTable
+from raftkv.state.machine.successors import has_lost_vote
+
+log = logging.getLogger("raftkv.server")
+
+PROMOTE_AGAIN_S: Final = 0.5
+
+
+async def vote_when_ready(server: Server, join: str) -> None:
+    """Request the promotion until it succeeds, however long this member needs to catch up.
+
+    While the cluster keeps a fixed number of voters, the leader decides who votes.
+    """
+    node, own = server.node, server.node.raft.node_id
+    while (join or _has_lost_vote(node)) and not node.stopped.done():
+        if await voters_kept(node):
+            if not _has_lost_vote(node):
+                log.info("the cluster decides whether this member votes: raftkv cluster-size")
+                return
+        elif node.raft.membership.is_voter(own):
+            return
+        else:
+            try:
+                await _promote(server, join)
+            except RequestError as error:
+                if error.message == NOT_A_LEARNER:
+                    return
+                if not (isinstance(error, FailedPrecondition | Unavailable | DeadlineExceeded) or _has_lost_vote(node)):
+                    log.warning("stays a learner: %s; later: raftkv member promote %x", error, own)
+                    return
+                log.debug("cannot be promoted yet: %s", error)
+            else:
+                return
+        await asyncio.sleep(PROMOTE_AGAIN_S)
+
+
+async def _promote(server: Server, join: str) -> None:
+    own = server.node.raft.node_id
+    if _has_lost_vote(server.node):
+        await server.members.change(store_pb2.MemberChange(promote=own), timeout_s=CALL_S)
+        log.info("has caught up, and votes again")
+    elif join:  # An additional vote goes through the API, which checks the login and writes the audit log.
+        async with client_to_join(server.config, ",".join((join, *server.config.client_urls))) as client:
+            await client.promote_member(own)
+        log.info("has caught up, and is a voting member now")
+
+
+def _has_lost_vote(node: Node) -> bool:
+    return has_lost_vote(MemberTable(tuple(node.members), node.removed), node.raft.node_id)
