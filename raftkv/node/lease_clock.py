@@ -6,10 +6,14 @@ because the next leader measures the time with its own clock.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+
+from raftkv.node.store_time import StoreTime, uptime_ms
 from raftkv.pb import store_pb2
 from raftkv.raft import ProposalDropped, Raft, RoleName
-from raftkv.raft.types import Proposal
+from raftkv.raft.types import NO_NODE, NodeId, Proposal
 from raftkv.state.lease.clock import Advance, ClockView, LeaderClock, wall_clock_ms
+from raftkv.version import PROFILES
 
 
 class LeaseClock:
@@ -22,14 +26,22 @@ class LeaseClock:
         self._view = ClockView(0, 0, 0, None)
         self._advance_index = 0
         self._advance_term = 0
+        self._time = StoreTime()
+        self.peer_clocks_ms: Callable[[], Mapping[NodeId, int]] = dict
+        """Returns the time of each peer's wall clock."""
 
     def applied(self, view: ClockView) -> None:
         """Record the value that the replicated clock has after the last applied entry."""
         self._view = view
+        if view.next_expiry_ms is None:
+            return
         raft = self._raft
+        is_current = view.term == raft.term and raft.leader != NO_NODE
+        self._time.applied(view, uptime_ms(), is_of_leader=is_current and not view.awaits_wall_clock)
         # After a stop, expired keys are deleted as fast as entries are applied.
-        if view.term == raft.term and raft.role is RoleName.LEADER and view.is_behind(wall_clock_ms()):
-            self._propose(Advance(view.clock_ms))
+        if is_current and raft.role is RoleName.LEADER and (view.has_pending or view.is_behind(view.wall_ms)):
+            # Many grants leave no room for the advances of `tick`, so this one takes their place.
+            self._propose(self._clock.passed(0, view, term=raft.term) or Advance(view.clock_ms))
 
     def tick(self, ticks: int) -> None:
         """Add this number of ticks to the leader's own clock, including ticks that were missed during a stall."""
@@ -44,14 +56,23 @@ class LeaseClock:
         if self._advance_term == raft.term and self._advance_index > view.index:
             return
         index = raft.last_index + 1
-        wall_ms = 0 if view.next_expiry_ms is None else wall_clock_ms()
         command = store_pb2.Command(
-            clock_advance=store_pb2.ClockAdvance(
-                term=raft.term, now_ms=advance.now_ms, coarse=advance.coarse, wall_ms=wall_ms
-            )
+            clock_advance=store_pb2.ClockAdvance(term=raft.term, now_ms=advance.now_ms, coarse=advance.coarse)
         )
+        if view.next_expiry_ms is not None:
+            self._add_time(command.clock_advance)
         try:
             raft.propose([Proposal(store_pb2.CommandBatch(commands=(command,)).SerializeToString())])
         except ProposalDropped:
             return  # The replicated clock stands still while the log accepts no entries.
         self._advance_index, self._advance_term = index, raft.term
+
+    def _add_time(self, advance: store_pb2.ClockAdvance) -> None:
+        if self._view.cluster_version < PROFILES:
+            advance.wall_ms = wall_clock_ms()  # A leader of an earlier release would compare it with its own clock.
+            return
+        membership = self._raft.membership
+        clocks_ms = {**self.peer_clocks_ms(), self._raft.node_id: wall_clock_ms()}
+        advance.wall_ms = self._time.propose(self._view, uptime_ms(), clocks_ms, membership)
+        for node in sorted(membership.voters.intersection(clocks_ms)):
+            advance.offsets.add(member=node, ahead_ms=clocks_ms[node] - advance.wall_ms)

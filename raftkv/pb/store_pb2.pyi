@@ -179,16 +179,26 @@ class TokenRecord(_message.Message):
     def __init__(self, user: _Optional[str] = ..., auth_revision: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., used_at_ms: _Optional[int] = ...) -> None: ...
 
 class ClockAdvance(_message.Message):
-    __slots__ = ("term", "now_ms", "coarse", "wall_ms")
+    __slots__ = ("term", "now_ms", "coarse", "wall_ms", "offsets")
     TERM_FIELD_NUMBER: _ClassVar[int]
     NOW_MS_FIELD_NUMBER: _ClassVar[int]
     COARSE_FIELD_NUMBER: _ClassVar[int]
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
     term: int
     now_ms: int
     coarse: bool
     wall_ms: int
-    def __init__(self, term: _Optional[int] = ..., now_ms: _Optional[int] = ..., coarse: _Optional[bool] = ..., wall_ms: _Optional[int] = ...) -> None: ...
+    offsets: _containers.RepeatedCompositeFieldContainer[ClockOffset]
+    def __init__(self, term: _Optional[int] = ..., now_ms: _Optional[int] = ..., coarse: _Optional[bool] = ..., wall_ms: _Optional[int] = ..., offsets: _Optional[_Iterable[_Union[ClockOffset, _Mapping]]] = ...) -> None: ...
+
+class ClockOffset(_message.Message):
+    __slots__ = ("member", "ahead_ms")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    AHEAD_MS_FIELD_NUMBER: _ClassVar[int]
+    member: int
+    ahead_ms: int
+    def __init__(self, member: _Optional[int] = ..., ahead_ms: _Optional[int] = ...) -> None: ...
 
 class AlarmChange(_message.Message):
     __slots__ = ("request", "by_itself")

@@ -31,7 +31,7 @@ from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.lease.validate import granted_ttl_s
-from raftkv.version import EXPIRY_TIMES
+from raftkv.version import EXPIRY_TIMES, PROFILES
 
 TOO_MANY_STREAMS = "etcdserver: too many lease keep-alive streams: this connection has {count}, the limit"
 STREAMS_PER_CONNECTION_MAX = 1_000
@@ -155,7 +155,10 @@ class LeaseService:
         lease_id = request.ID or 1 + secrets.randbelow(ID_MAX)
         self._limits.check_room(self._node)
         granted = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
-        if request.countsStops and self._versions is not None and self._versions.present >= EXPIRY_TIMES:
+        version = self._versions.present if request.countsStops and self._versions is not None else 0
+        if version >= PROFILES:
+            granted.countsStops = True
+        elif version >= EXPIRY_TIMES:
             granted.grantedAtMs = wall_clock_ms()
         return store_pb2.BatchRequest(commands=(store_pb2.Command(lease_grant=granted),)).SerializeToString()
 

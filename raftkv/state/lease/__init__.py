@@ -22,9 +22,9 @@ deadline, then ID), and all keys of a lease are deleted in one revision.
 - While there are no leases, the leader advances the clock only for sessions and tokens.
 
 The TTL of a key must also run while the store is stopped. A lease that is granted with `countsStops` therefore gets an
-*expiry time* by the wall clock, in addition to its deadline. While there are such leases, each advance also contains
-the leader's wall-clock time. The lease ends at its deadline or its expiry time, whichever comes first, so a wall clock
-that is behind delays nothing, and one that is ahead ends only such leases early. A renewal removes the expiry time.
+*expiry time*, in addition to its deadline. While there are such leases, each advance also contains the store's time
+(`raftkv.node.store_time`), which counts stops. The leader makes an advance directly after such a grant, and the TTL runs
+from there. The lease ends at its deadline or its expiry time, whichever comes first. A renewal removes the expiry time.
 A new leader makes its first advance at once, and linearizable reads wait for it.
 
     validate   limits of TTLs                     clock     when the leader advances the replicated clock

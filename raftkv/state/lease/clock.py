@@ -14,7 +14,8 @@ entry can be committed, the replicated clock stops, too, because no lease can be
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 ADVANCE_EVERY_MS = 250
 """Interval between advances of the replicated clock while there are leases. If the leader fails, the time from its last
@@ -55,6 +56,11 @@ class ClockView:
     """The last wall-clock time in the log, while there is such a lease."""
     awaits_wall_clock: bool = False
     """Whether there is such a lease, and that time is from an earlier term. The store might have been stopped since."""
+    offsets_ms: Mapping[int, int] = field(default_factory=dict)
+    """How far the wall clock of each voter was ahead of `wall_ms`."""
+    has_pending: bool = False
+    """Whether a lease waits for the next advance to get its expiry time."""
+    cluster_version: int = 1
 
     def is_behind(self, wall_ms: int) -> bool:
         """Return whether keys with a TTL need an advance at once, if the wall clock now shows `wall_ms`."""

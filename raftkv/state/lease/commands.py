@@ -12,7 +12,7 @@ from itertools import repeat
 from raftkv.errors import LEASE_EXISTS, LEASE_NOT_FOUND, FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.state.lease.clock import LEAD_MAX_MS
-from raftkv.state.mvcc.expiries import Expiries, WallClock
+from raftkv.state.mvcc.expiries import PENDING_MS, Expiries, WallClock
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
 
@@ -28,15 +28,27 @@ def grant(store: Store, request: rpc_pb2.LeaseGrantRequest, *, entry_term: int =
     if leases.exists(request.ID):
         raise FailedPrecondition(LEASE_EXISTS)
     leases.put(Lease(request.ID, request.TTL, _deadline_ms(leases.clock_ms, request.TTL)))
-    if request.grantedAtMs > 0:
+    if request.countsStops:
+        _add_pending(leases.expiries, request, entry_term)
+    elif request.grantedAtMs > 0:
         _add_expiry(leases.expiries, request, entry_term)
     store.dirty = True
     return rpc_pb2.LeaseGrantResponse(header=_header(store), ID=request.ID, TTL=request.TTL)
 
 
+def _add_pending(expiries: Expiries, request: rpc_pb2.LeaseGrantRequest, term: int) -> None:
+    """Let the next advance give a lease its expiry time. The last time in the log might be from before a stop."""
+    is_first = expiries.first is None
+    expiries.add(request.ID, _deadline_ms(PENDING_MS, request.TTL))
+    if is_first:
+        expiries.set_clock(WallClock(0, term, is_of_leader=True))
+
+
 def _add_expiry(expiries: Expiries, request: rpc_pb2.LeaseGrantRequest, term: int) -> None:
     """Give a lease an expiry time. The clock of the member that has received the request might be behind, so the last
     time in the log counts if it is later. If there is none, the leader's next advance makes up for the difference.
+
+    Only entries of cluster version 8 have the time of the grant.
     """
     is_first = expiries.first is None
     expiries.add(request.ID, _deadline_ms(max(request.grantedAtMs, expiries.clock.now_ms), request.TTL))
@@ -87,16 +99,18 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int, l
         leases.clock_ms = command.now_ms
         store.dirty = True
         if command.wall_ms and leases.expiries.first is not None:
-            _set_wall_clock(leases.expiries, command.wall_ms, entry_term)
+            _set_wall_clock(leases.expiries, command, entry_term)
         _end_due(store, last_revision)
 
 
-def _set_wall_clock(expiries: Expiries, wall_ms: int, term: int) -> None:
-    last = expiries.clock
+def _set_wall_clock(expiries: Expiries, command: store_pb2.ClockAdvance, term: int) -> None:
+    last, wall_ms = expiries.clock, command.wall_ms
     if last.term == term and not last.is_of_leader and wall_ms > last.now_ms:
         # The store has not stopped since the first grant, so the difference is one between the clocks of two members.
-        expiries.postpone_all(wall_ms - last.now_ms)
-    expiries.set_clock(WallClock(wall_ms, term, is_of_leader=True))
+        expiries.move(wall_ms - last.now_ms)
+    expiries.move(wall_ms - PENDING_MS, from_ms=PENDING_MS)
+    offsets_ms = ((one.member, one.ahead_ms) for one in command.offsets)
+    expiries.set_clock(WallClock(wall_ms, term, is_of_leader=True), offsets_ms)
 
 
 def end_renewals(store: Store) -> None:

@@ -95,9 +95,15 @@ class Records:
         """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
         is_counted = len(self.sessions) + len(self.tokens) > 0
         at = (self.applied.index, self.applied.term, leases.clock_ms, leases.next_deadline_ms)
-        expiry_ms, _ = leases.expiries.first or (None, 0)
-        wall = (leases.expiries.clock.now_ms, leases.expiries.awaits_clock(self.applied.term))
-        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, *wall)
+        expiries = leases.expiries
+        expiry_ms, _ = expiries.first or (None, 0)
+        wall = (
+            expiries.clock.now_ms,
+            expiries.awaits_clock(self.applied.term),
+            expiries.offsets_ms,
+            expiries.has_pending,
+        )
+        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, *wall, self.cluster_version)
 
 
 def first(create: Bootstrap) -> Records:

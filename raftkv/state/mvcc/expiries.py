@@ -2,7 +2,7 @@
 
     "expiry/lease/" + id        time at which the lease ends
     "expiry/time/" + time + id  nothing: the same, in order of the times
-    "expiry/clock"              the last reading of a wall clock
+    "expiry/clock"              the last reading of a clock, and the offset of each voter's wall clock from it
 
 All times are milliseconds since 1970, and come from log entries. `raftkv.state.lease` explains how they are used.
 """
@@ -10,6 +10,7 @@ All times are milliseconds since 1970, and come from log entries. `raftkv.state.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable, Mapping
 from dataclasses import astuple, dataclass
 from typing import Final
 
@@ -24,6 +25,9 @@ _CLOCK: Final = b"expiry/clock"
 _NUMBER: Final = struct.Struct(">q")
 _PAIR: Final = struct.Struct(">qq")
 _READING: Final = struct.Struct(">qQ?")
+_OFFSET: Final = struct.Struct(">Qq")
+PENDING_MS: Final = 1 << 62
+"""A lease that has no expiry time yet is stored as if it were granted at this time, which never comes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +56,8 @@ class Expiries:
         self._is_known = False
         self._first: tuple[int, int] | None = None
         self._clock = WallClock(0, 0, is_of_leader=False)
+        self._offsets_ms: Mapping[int, int] = {}
+        self._has_pending = False
 
     def begin(self, txn: lmdb.Transaction[bytes], environment: Environment) -> None:
         """Use a new write transaction for all later operations."""
@@ -70,15 +76,26 @@ class Expiries:
         self._load()
         return self._clock
 
+    @property
+    def offsets_ms(self) -> Mapping[int, int]:
+        """How far the wall clock of each voter was ahead of `clock`; empty before cluster version 9."""
+        self._load()
+        return self._offsets_ms
+
+    @property
+    def has_pending(self) -> bool:
+        self._load()
+        return self._has_pending
+
     def awaits_clock(self, term: int) -> bool:
         """Return whether there are expiry times, and no reading of a clock from this term. This uses only the cache,
         which is filled after each group of applied entries, so it needs no transaction.
         """
         return self._first is not None and self._clock.term != term
 
-    def set_clock(self, clock: WallClock) -> None:
+    def set_clock(self, clock: WallClock, offsets_ms: Iterable[tuple[int, int]] = ()) -> None:
         assert self.first is not None, "a wall clock without expiry times"
-        self._put(_CLOCK, _READING.pack(*astuple(clock)))
+        self._put(_CLOCK, _READING.pack(*astuple(clock)) + b"".join(_OFFSET.pack(*one) for one in offsets_ms))
 
     def get(self, lease_id: int) -> int | None:
         found = None if self.first is None else self._get(_BY_LEASE + _NUMBER.pack(lease_id))
@@ -98,9 +115,10 @@ class Expiries:
             if self.first is None:
                 self._delete(_CLOCK)
 
-    def postpone_all(self, by_ms: int) -> None:
+    def move(self, by_ms: int, *, from_ms: int = 0) -> None:
+        """Add `by_ms` to all expiry times from `from_ms` on."""
         times = []
-        is_found = self._records.set_range(_BY_TIME)
+        is_found = self._records.set_range(_BY_TIME + _NUMBER.pack(from_ms))
         while is_found and (key := self._records.key()).startswith(_BY_TIME):
             times.append(_PAIR.unpack_from(key, len(_BY_TIME)))
             is_found = self._records.next()
@@ -111,10 +129,16 @@ class Expiries:
     def _load(self) -> None:
         if self._is_known:
             return
-        key = self._records.key() if self._records.set_range(_BY_TIME) else b""
-        self._first = _PAIR.unpack_from(key, len(_BY_TIME)) if key.startswith(_BY_TIME) else None
-        self._clock = WallClock(*_READING.unpack(self._get(_CLOCK) or bytes(_READING.size)))
+        self._first = self._first_from(0)
+        self._has_pending = self._first_from(PENDING_MS) is not None
+        reading = self._get(_CLOCK) or bytes(_READING.size)
+        self._clock = WallClock(*_READING.unpack_from(reading))
+        self._offsets_ms = dict(_OFFSET.iter_unpack(reading[_READING.size :]))
         self._is_known = True
+
+    def _first_from(self, at_ms: int) -> tuple[int, int] | None:
+        key = self._records.key() if self._records.set_range(_BY_TIME + _NUMBER.pack(at_ms)) else b""
+        return _PAIR.unpack_from(key, len(_BY_TIME)) if key.startswith(_BY_TIME) else None
 
     def _get(self, key: bytes) -> bytes | None:
         stored = self._records.get(key)
