@@ -28,6 +28,7 @@ from zlib import crc32
 from raftkv.disk import disk_errors
 from raftkv.errors import DiskFullError, StorageError
 from raftkv.node.health.watchdogs import free_bytes
+from raftkv.node.snapshots import AMPLE_BYTES
 from raftkv.raft import Raft
 from raftkv.raft.messages import AppendRequest, Message
 from raftkv.raft.types import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
@@ -39,6 +40,8 @@ ENTRIES_MAX: Final = 200_000
 WRITE_BYTES_MIN: Final = 4 << 20
 FILE_BYTES: Final = 64 << 20
 """A new file is begun at this size, so that the space of entries that were sent is freed."""
+UNWRITTEN_BYTES_MAX: Final = 64 << 20
+"""If the disk has no room, at most this much stays in memory for followers that get snapshots."""
 READER_S: Final = 10.0
 """Entries are kept for a backup process for this long after its last read."""
 READER_BYTES: Final = 256 << 20
@@ -137,16 +140,16 @@ class KeptLog:
             if task is not None:
                 task.cancel()
 
-    def compact(self, surplus_index: int, *, snapshot_index: int | None, state_bytes: int) -> None:
+    def compact(self, surplus_index: int, *, snapshot_indexes: Sequence[int], state_bytes: int) -> None:
         """Remove the entries up to `surplus_index` from memory.
 
         Args:
             surplus_index: the last entry that this node itself does not need.
-            snapshot_index: a follower that continues from a snapshot needs the entries after this index.
+            snapshot_indexes: followers that continue from snapshots need the entries after these indexes.
             state_bytes: size of a snapshot. If the log becomes larger, the snapshot takes less time.
         """
         raft = self._raft
-        raft.compact(min([surplus_index, *self._needed_after(snapshot_index, state_bytes)]))
+        raft.compact(min([surplus_index, *self._needed_after(snapshot_indexes, state_bytes)]))
         written_index = max(self._written_index, raft.first_index - 1)
         if surplus_index < raft.first_index:
             self._file, self._can_write = None, True
@@ -160,10 +163,10 @@ class KeptLog:
             self._writing = asyncio.create_task(asyncio.to_thread(self._write, entries, state_bytes))
             self._writing.add_done_callback(self._written)
 
-    def _needed_after(self, snapshot_index: int | None, state_bytes: int) -> Iterator[int]:
+    def _needed_after(self, snapshot_indexes: Sequence[int], state_bytes: int) -> Iterator[int]:
         raft, base_index = self._raft, self._raft.first_index - 1
-        if snapshot_index is not None and raft.bytes_after(snapshot_index) <= max(state_bytes, self._bytes_retained):
-            yield snapshot_index
+        bytes_max = max(state_bytes if self._can_write else min(state_bytes, UNWRITTEN_BYTES_MAX), self._bytes_retained)
+        yield from (index for index in snapshot_indexes if raft.bytes_after(index) <= bytes_max)
         for index, read_at in self._readers.values() if self._can_write else ():
             is_reading = time.monotonic() - read_at < READER_S and base_index <= index <= raft.last_index
             is_few = is_reading and raft.last_index - index <= ENTRIES_MAX
@@ -181,8 +184,8 @@ class KeptLog:
     def _write(self, entries: Sequence[Entry], state_bytes: int) -> list[Entry]:
         """On another thread, write the data of the entries, and return the entries that stand for them."""
         with disk_errors(self._directory):
-            if free_bytes(self._directory) < state_bytes + FILE_BYTES:
-                raise DiskFullError(f"{self._directory} would have no room for a snapshot")
+            if free_bytes(self._directory) < min(state_bytes, AMPLE_BYTES) + FILE_BYTES:
+                raise DiskFullError(f"{self._directory} has too little free space")
             file = self._file
             if file is None or file.size >= FILE_BYTES:
                 file = self._file = _File(self._directory, self._damaged)

@@ -16,6 +16,7 @@ from raftkv.raft.ready import Save
 from raftkv.raft.types import Entry, SavedMark, SnapshotMeta
 from raftkv.state.machine import AppliedBatch, StateMachine
 from raftkv.transport.events import PeerLoad
+from raftkv.transport.snapshot_stream import SnapshotSource
 
 
 class LogPort(Protocol):
@@ -33,7 +34,7 @@ class TransportPort(Protocol):
 
     def send(self, messages: Sequence[Message]) -> None: ...
 
-    def send_snapshot(self, message: InstallSnapshot, path: Path) -> Awaitable[int]: ...
+    def send_snapshot(self, message: InstallSnapshot, source: SnapshotSource) -> Awaitable[int]: ...
 
     def announce(self) -> None: ...
 

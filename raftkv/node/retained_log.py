@@ -63,6 +63,6 @@ class RetainedLog:
         durable = self._durable
         self.kept.compact(
             self._surplus_index,
-            snapshot_index=self._snapshots.oldest_index_needed(durable_index=durable.index),
+            snapshot_indexes=self._snapshots.indexes_needed(durable_index=durable.index),
             state_bytes=min(durable.bytes_in_use, durable.bytes_on_disk),
         )

@@ -1,20 +1,24 @@
 """Sends snapshots to followers that are too far behind the log, and installs received snapshots.
 
-A snapshot is a consistent copy of the database file (`StateMachine.prepare_snapshot`). One recent copy serves all
-followers, one at a time, so that the leader's other work is not slowed down. A transfer is aborted if the follower
-stops reading (the transport checks this) or is removed, or if this node is no longer the leader. A follower whose
-disk has no room is asked at growing intervals, because each attempt copies the database.
+A snapshot is a consistent copy of the database file (`StateMachine.prepare_snapshot`). Each follower has a transfer of
+its own, so none waits for another. If the disk has plenty of room, the copy is first written to a file, because the
+database cannot reuse its pages while it is being copied. Otherwise, the copy goes directly to the follower.
+
+A transfer is aborted if the follower stops reading (the transport checks this) or is removed, if this node is no longer
+the leader, or if this node's disk fills up. A follower whose disk has no room is asked at growing intervals.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-from raftkv.errors import RaftkvError, RequestError, ResourceExhausted, StorageError
+from raftkv.errors import DiskFullError, PeerError, RaftkvError, RequestError, ResourceExhausted, StorageError
 from raftkv.node.events import Failed
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.health.watchdogs import free_bytes
@@ -23,15 +27,24 @@ from raftkv.node.ports import ApplierPort, TransportPort
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId, SnapshotMeta
+from raftkv.state.machine import PreparedSnapshot, StateMachine
+from raftkv.state.machine.snapshot import SnapshotReader
+from raftkv.transport.snapshot_stream import SnapshotSource, Streamed
 
-OUTGOING_FILE = "outgoing.snapshot"
 FREE_BYTES_MIN = 16 << 20
-"""A snapshot is created only if this many bytes stay free afterwards, for the next segment of the log."""
+"""Every transfer ends if fewer bytes are free, because a node that cannot write its log stops."""
+AMPLE_BYTES = 256 << 20
+"""A file is written only if this much stays free. Transfers to a member without a vote end if less is free, and also
+less than half of what was free at their first attempt.
+"""
+LOOK_S = 0.1
+"""Interval at which a transfer checks the free space."""
 RETRY_S = 1.0
 """Delay before the next attempt to copy a snapshot after a copy has failed, for example because the disk is full."""
 NO_ROOM_PAUSE_S = 1.0
 """Delay before a follower that could not store a snapshot gets the next one. It doubles with each further refusal."""
 NO_ROOM_PAUSE_MAX_S = 120.0
+NOT_WANTED = "it is not wanted any more"
 
 log = logging.getLogger("raftkv.node")
 
@@ -42,6 +55,16 @@ def empty_directory(path: Path) -> Path:
     for leftover in path.iterdir():
         leftover.unlink()
     return path
+
+
+@dataclass(slots=True)
+class _Transfer:
+    """The snapshot for one follower. The fields are set as the transfer proceeds."""
+
+    index: int | None = None
+    unwritten_bytes: int = 0
+    """The size of its file while this is being written."""
+    stream: asyncio.Future[int] | None = None
 
 
 class SnapshotSender:
@@ -63,13 +86,12 @@ class SnapshotSender:
         self._applier = applier
         self._transport = transport
         self._inbox = inbox
-        self._wanted: dict[NodeId, None] = {}
-        self._sender: asyncio.Task[None] | None = None
-        self._sending: SnapshotMeta | None = None
+        self._transfers: dict[NodeId, _Transfer] = {}
+        self._senders: set[asyncio.Task[None]] = set()
+        self._first_free_bytes: dict[NodeId, int] = {}
+        """The free space at the first attempt for each follower that has not received its snapshot yet."""
         self._catching_up: dict[NodeId, int] = {}
         """The followers that have received a snapshot and might still be behind, each with the snapshot's index."""
-        self._stream: tuple[NodeId, asyncio.Timeout] | None = None
-        """The follower to which a snapshot is being sent, and an object with which the transfer can be cancelled."""
         self._removed: Collection[NodeId] = ()
         self._received: tuple[SnapshotMeta, Path] | None = None
         self._removals: set[asyncio.Task[None]] = set()
@@ -79,16 +101,19 @@ class SnapshotSender:
 
     @property
     def oldest_index_in_use(self) -> int | None:
-        """Index of the snapshot being sent."""
-        return self._sending.index if self._sending else None
+        """Index of the oldest snapshot being sent."""
+        return min(self._indexes_in_use(), default=None)
 
-    def oldest_index_needed(self, *, durable_index: int) -> int | None:
-        """Return the index after which followers need the log to continue from a snapshot; None if no follower does.
+    def _indexes_in_use(self) -> list[int]:
+        return [one.index for one in self._transfers.values() if one.index is not None]
+
+    def indexes_needed(self, *, durable_index: int) -> list[int]:
+        """Return the indexes after which followers need the log to continue from their snapshots.
 
         A follower needs these entries during the transfer, during the installation, and until it has reached
         `durable_index`. Without them, it would need one snapshot after the other while clients write.
         """
-        indexes = [] if self.oldest_index_in_use is None else [self.oldest_index_in_use]
+        indexes = [index for index in self._indexes_in_use() if index + 1 >= self._raft.first_index]
         followers = self._raft.status().followers if self._catching_up else {}
         for node, snapshot_index in list(self._catching_up.items()):
             match_index = followers[node].match_index if node in followers else durable_index
@@ -97,7 +122,7 @@ class SnapshotSender:
                 del self._catching_up[node]
             else:
                 indexes.append(index)
-        return min(indexes, default=None)
+        return indexes
 
     def peer_lost(self, node: NodeId) -> None:
         """Stop retaining log entries for a follower whose connection has ended. If it had no room for a snapshot, try
@@ -109,18 +134,20 @@ class SnapshotSender:
             self._raft.snapshot_failed(node)
 
     def send_to(self, node: NodeId) -> None:
-        """Send a snapshot to this follower when all followers that have asked earlier have received theirs."""
+        """Send a snapshot to this follower, unless a transfer is in progress, whose result the Raft core will get."""
         self._cancel_retry(node)
-        self._wanted[node] = None
-        if self._sender is None:
-            self._start_sender()
+        if node not in self._transfers:
+            transfer = self._transfers[node] = _Transfer()
+            sender = asyncio.get_running_loop().create_task(self._send(node, transfer), name="raftkv-snapshot")
+            self._senders.add(sender)
+            sender.add_done_callback(partial(self._task_done, self._senders))
 
     def reconsider(self, removed: Collection[NodeId]) -> None:
-        """Cancel the current transfer if its follower was removed, or if this node is no longer the leader."""
+        """Cancel the transfers to removed followers, and all if this node is no longer the leader."""
         self._removed = removed
-        if self._stream is not None and not self._is_wanted_by(self._stream[0]):
-            self._stream[1].reschedule(asyncio.get_running_loop().time())
-            self._stream = None
+        for node, transfer in self._transfers.items():
+            if transfer.stream is not None and not self._is_wanted_by(node):
+                transfer.stream.cancel()
 
     def _is_wanted_by(self, node: NodeId) -> bool:
         return self._raft.role is RoleName.LEADER and node not in self._removed
@@ -141,8 +168,8 @@ class SnapshotSender:
         self._applier.install(path, snapshot)
 
     def cancel(self) -> None:
-        if self._sender is not None:
-            self._sender.cancel()
+        for sender in self._senders:
+            sender.cancel()
         for node in list(self._retries):
             self._cancel_retry(node)
         self.discard_received()
@@ -157,97 +184,104 @@ class SnapshotSender:
         """Delete a file on another thread, because deleting a large file takes time."""
         removal = asyncio.get_running_loop().create_task(_remove(path), name="raftkv-snapshot-removal")
         self._removals.add(removal)
-        removal.add_done_callback(self._removal_done)
+        removal.add_done_callback(partial(self._task_done, self._removals))
 
-    def _removal_done(self, removal: asyncio.Task[None]) -> None:
-        self._removals.discard(removal)
-        if not removal.cancelled() and (error := removal.exception()) is not None:
+    def _task_done(self, tasks: set[asyncio.Task[None]], task: asyncio.Task[None]) -> None:
+        tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
             self._inbox.post(Failed(error))
 
-    def _start_sender(self) -> None:
-        self._sender = asyncio.get_running_loop().create_task(self._send_wanted(), name="raftkv-snapshots")
-        self._sender.add_done_callback(self._sender_done)
-
-    async def _send_wanted(self) -> None:
-        while self._wanted:
-            path = self._directory / OUTGOING_FILE
-            prepared = await self._call_applier(self._prepare)
-            if isinstance(prepared, RequestError):
-                await self._give_up(prepared)
-                continue
-            try:
-                await self._send_copy(prepared, path)
-            except asyncio.CancelledError:
-                await self._drop_copy(path)
-                raise
-            await self._drop_copy(path)
-
-    def _prepare(self, machine: Any) -> Any:
-        """Prepare a copy of the state, unless it would fill the disk: a node that cannot write its log stops."""
-        # On a file system with compression, the file takes less space than its pages.
-        size, free = min(machine.bytes_in_use, machine.bytes_on_disk), free_bytes(self._directory)
-        if free < size + FREE_BYTES_MIN:
-            raise ResourceExhausted(f"the disk has no room: the state has {size:,} bytes, and {free:,} are free")
-        return machine.prepare_snapshot()
-
-    async def _send_copy(self, prepared: Any, path: Path) -> None:
-        """Send one copy of the state to all followers that need it, while the log has the entries after it."""
-        self._sending = prepared.meta
+    async def _send(self, node: NodeId, transfer: _Transfer) -> None:
         try:
-            await asyncio.to_thread(prepared, path)
-        except StorageError as error:
-            await self._give_up(error)
-            return
-        while self._wanted and self._raft.first_index <= prepared.meta.index + 1:
-            node = next(iter(self._wanted))
-            del self._wanted[node]
-            await self._send(node, prepared.meta, path)
-
-    async def _drop_copy(self, path: Path) -> None:
-        """Delete the copy, also when the node stops, because the next copy has the same file name."""
-        try:
-            await asyncio.shield(_remove(path))
-        finally:
-            self._sending = None
-
-    async def _give_up(self, error: StorageError | RequestError) -> None:
-        """Report that no copy could be made, so that the Raft core requests the snapshots again."""
-        log.warning("no snapshot could be made: %s", error)
-        for node in self._wanted:
-            self._raft.snapshot_failed(node)
-        self._wanted.clear()
-        self._inbox.wake()
-        await asyncio.sleep(RETRY_S)
-
-    async def _send(self, node: NodeId, snapshot: SnapshotMeta, path: Path) -> None:
-        if not self._is_wanted_by(node):
-            return
-        message = InstallSnapshot(sender=self._raft.node_id, receiver=node, term=self._raft.term, snapshot=snapshot)
-        size = path.stat().st_size
-        log.info("sending a snapshot at index %d (%d bytes) to %x", snapshot.index, size, node)
-        try:
-            await self._stream_to(node, message, path)
+            async with self._copy(node, transfer) as (snapshot, source):
+                await self._stream(node, transfer, snapshot, source)
         except (RaftkvError, OSError) as error:
-            reason = str(error) or "it is not wanted any more"
-            if isinstance(error, ResourceExhausted):
-                reason += f"; the next attempt follows in {self._retry_later(node):g} s, or when that member restarts"
+            reason = str(error)
+            if isinstance(error, ResourceExhausted) and transfer.stream is not None:
+                pause_s = min(2 * self._pauses_s.get(node, 0.0) or NO_ROOM_PAUSE_S, NO_ROOM_PAUSE_MAX_S)
+                self._pauses_s[node] = pause_s
+                self._retry_later(node, pause_s)
+                reason += f"; the next attempt follows in {pause_s:g} s, or when that member restarts"
+            elif isinstance(error, ResourceExhausted | StorageError):
+                self._retry_later(node, RETRY_S)
             else:
                 self._raft.snapshot_failed(node)
             log.warning("snapshot to %x failed: %s", node, reason)
-            self._flight.snapshot("failed", peer=node, index=snapshot.index, reason=reason)
+            self._flight.snapshot("failed", peer=node, index=transfer.index or 0, reason=reason)
         else:
             self._pauses_s.pop(node, None)
+            del self._first_free_bytes[node]
             self._catching_up[node] = snapshot.index
             self._raft.snapshot_sent(node, snapshot.index)
             self._flight.snapshot("sent", peer=node, index=snapshot.index)
+        finally:
+            del self._transfers[node]
         self._inbox.wake()
 
-    def _retry_later(self, node: NodeId) -> float:
-        """Delay the report of a failed transfer, at which the Raft core requests the next one. Returns the delay."""
-        pause_s = self._pauses_s[node] = min(2 * self._pauses_s.get(node, 0.0) or NO_ROOM_PAUSE_S, NO_ROOM_PAUSE_MAX_S)
+    @asynccontextmanager
+    async def _copy(self, node: NodeId, transfer: _Transfer) -> AsyncIterator[tuple[SnapshotMeta, SnapshotSource]]:
+        """Provide a copy of the state, in a file if the disk has room for it."""
+        free = await self._check_room(node)
+        prepared, size_bytes = await self._prepare()
+        transfer.index = prepared.meta.index
+        log.info("sending a snapshot at index %d (about %d bytes) to %x", transfer.index, size_bytes, node)
+        if free - sum(one.unwritten_bytes for one in self._transfers.values()) < size_bytes + AMPLE_BYTES:
+            reader = SnapshotReader(prepared)
+            try:
+                await asyncio.to_thread(reader.read, 0)  # From now on, the store can abort the copy.
+                yield prepared.meta, Streamed(reader.read, size_bytes)
+            finally:
+                await asyncio.shield(asyncio.get_running_loop().run_in_executor(None, reader.close))
+            return
+        path = self._directory / f"outgoing-{node:x}.snapshot"
+        try:
+            transfer.unwritten_bytes = size_bytes
+            await asyncio.to_thread(prepared, path)
+            transfer.unwritten_bytes = 0
+            yield prepared.meta, path
+        finally:
+            await asyncio.shield(_remove(path))
+
+    async def _prepare(self) -> tuple[PreparedSnapshot, int]:
+        """Return a snapshot with its estimated size. Raises ResourceExhausted."""
+
+        def prepare(machine: StateMachine) -> tuple[PreparedSnapshot, int]:
+            return machine.prepare_snapshot(), machine.snapshot_bytes
+
+        future: asyncio.Future[tuple[PreparedSnapshot, int] | RequestError] = asyncio.get_running_loop().create_future()
+        self._applier.call(prepare, lambda result: None if future.done() else future.set_result(result))
+        if isinstance(result := await future, RequestError):
+            raise result
+        return result
+
+    async def _check_room(self, node: NodeId) -> int:
+        """Return the free space on the disk. Raises DiskFullError if it is too little for a transfer to this member."""
+        free = await asyncio.to_thread(free_bytes, self._directory)
+        first = self._first_free_bytes.setdefault(node, free)
+        kept = min(AMPLE_BYTES, first // 2) if node in self._raft.membership.learners else 0
+        if free < max(FREE_BYTES_MIN, kept):
+            raise DiskFullError(f"only {free:,} bytes are free on the leader's disk")
+        return free
+
+    async def _stream(self, node: NodeId, transfer: _Transfer, snapshot: SnapshotMeta, source: SnapshotSource) -> None:
+        if not self._is_wanted_by(node):
+            raise PeerError(NOT_WANTED)
+        message = InstallSnapshot(sender=self._raft.node_id, receiver=node, term=self._raft.term, snapshot=snapshot)
+        stream = transfer.stream = asyncio.ensure_future(self._transport.send_snapshot(message, source))
+        try:
+            while not (await asyncio.wait([stream], timeout=LOOK_S))[0]:
+                await self._check_room(node)
+        finally:
+            stream.cancel()
+            await asyncio.gather(stream, return_exceptions=True)
+        if stream.cancelled():
+            raise PeerError(NOT_WANTED)
+        stream.result()
+
+    def _retry_later(self, node: NodeId, pause_s: float) -> None:
+        """Delay the report of a failed transfer, at which the Raft core requests the next one."""
         self._cancel_retry(node)
         self._retries[node] = asyncio.get_running_loop().call_later(pause_s, self._retry, node)
-        return pause_s
 
     def _retry(self, node: NodeId) -> None:
         del self._retries[node]
@@ -259,29 +293,6 @@ class SnapshotSender:
         if timer is not None:
             timer.cancel()
         return timer is not None
-
-    async def _stream_to(self, node: NodeId, message: InstallSnapshot, path: Path) -> None:
-        """Send the snapshot to a follower. A cancellation by `reconsider` becomes a TimeoutError."""
-        try:
-            async with asyncio.timeout(None) as time_left:
-                self._stream = (node, time_left)
-                await self._transport.send_snapshot(message, path)
-        finally:
-            self._stream = None
-
-    async def _call_applier(self, job: Callable[[Any], Any]) -> Any:
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._applier.call(job, lambda result: None if future.done() else future.set_result(result))
-        return await future
-
-    def _sender_done(self, task: asyncio.Task[None]) -> None:
-        self._sender = None
-        if task.cancelled():
-            return
-        if (error := task.exception()) is not None:
-            self._inbox.post(Failed(error))
-        elif self._wanted:  # Followers have asked for snapshots since the task last checked.
-            self._start_sender()
 
 
 async def _remove(path: Path) -> None:

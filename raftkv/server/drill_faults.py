@@ -27,6 +27,7 @@ from raftkv.raft.types import NodeId
 from raftkv.storage.files import FileSystem
 from raftkv.transport import PeerTransport
 from raftkv.transport.events import PeerLoad, PeerProgress, Received, TransportEvent
+from raftkv.transport.snapshot_stream import SnapshotSource
 
 DEAF = frozenset({Fault.CUT, Fault.DEAF})
 MUTE = frozenset({Fault.CUT, Fault.MUTE})
@@ -125,10 +126,10 @@ class DrillTransport:
         if self._faults.fault not in MUTE:
             self._transport.send(messages)
 
-    async def send_snapshot(self, message: InstallSnapshot, path: Path) -> int:
+    async def send_snapshot(self, message: InstallSnapshot, source: SnapshotSource) -> int:
         if self._faults.fault in DEAF | MUTE:
             raise PeerError(CUT_OFF)
-        answer: Awaitable[int] = self._transport.send_snapshot(message, path)
+        answer: Awaitable[int] = self._transport.send_snapshot(message, source)
         return await answer
 
     def announce(self) -> None:

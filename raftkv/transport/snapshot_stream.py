@@ -14,6 +14,7 @@ import shutil
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, TypeVar
@@ -46,34 +47,43 @@ the whole file after the last chunk.
 """
 
 
+@dataclass(frozen=True, slots=True)
+class Streamed:
+    """A snapshot without a file. `read` blocks like the method of a file, and `size_bytes` is an estimate."""
+
+    read: Callable[[int], bytes]
+    size_bytes: int
+
+
+SnapshotSource = Path | Streamed
+
+
 async def send_snapshot(
     address: str,
     hello: peer_pb2.Hello,
     message: InstallSnapshot,
-    path: Path,
+    source: SnapshotSource,
     *,
     chunk_timeout_s: float = CHUNK_TIMEOUT_S,
     result_timeout_s: float = RESULT_TIMEOUT_S,
     tls: ClientContext | None = None,
     dial_wait_s: float = DIAL_WAIT_S,
 ) -> int:
-    """Send the snapshot file at `path` to a member. Returns the index up to which both logs then match.
+    """Send a snapshot to a member. Returns the index up to which both logs then match.
 
     After the last chunk, the result may take `result_timeout_s`, plus a second per `STORED_BYTES_PER_S` bytes.
 
     Raises:
         PeerError: the peer refused the snapshot or stopped reading, or the stream broke.
         ResourceExhausted: the peer could not store the snapshot.
-        OSError: the file could not be read.
+        OSError, StorageError: the snapshot could not be read.
     """
-    stat = await asyncio.to_thread(path.stat)
-    result_timeout_s += stat.st_size / STORED_BYTES_PER_S
-    # On a file system with compression, the file takes less space than its size.
-    disk_bytes = min(stat.st_size, 512 * stat.st_blocks)
+    size_bytes, disk_bytes = await asyncio.to_thread(_sizes, source)
+    result_timeout_s += size_bytes / STORED_BYTES_PER_S
     header = peer_pb2.SnapshotChunk(hello=hello, message=wire.encode_message(message), disk_bytes=disk_bytes)
     stream = await dial(address, SNAPSHOT_PATH, tls=tls, wait_s=dial_wait_s)
     try:
-        async with aclosing(_chunks_of(header, path)) as chunks:
+        async with aclosing(_chunks_of(header, source)) as chunks:
             async for chunk in chunks:
                 if stream.ended.done():  # The receiver has ended the stream, and `receive` below raises the reason.
                     break
@@ -92,6 +102,14 @@ async def send_snapshot(
     return result.match_index
 
 
+def _sizes(source: SnapshotSource) -> tuple[int, int]:
+    """Return the size of a snapshot, and the space that it takes, which is less on a file system with compression."""
+    if isinstance(source, Streamed):
+        return source.size_bytes, source.size_bytes
+    stat = source.stat()
+    return stat.st_size, min(stat.st_size, 512 * stat.st_blocks)
+
+
 async def _while_progressing(stream: PeerStream, wait: Callable[[], Awaitable[T]], silence_s: float) -> T:
     """Return the result of `wait`. Raises PeerError if the receiver acknowledges no byte for `silence_s` before."""
     while True:
@@ -104,18 +122,30 @@ async def _while_progressing(stream: PeerStream, wait: Callable[[], Awaitable[T]
                 raise PeerError(f"no progress for {silence_s:g} s") from None
 
 
-async def _chunks_of(header: peer_pb2.SnapshotChunk, path: Path) -> AsyncGenerator[peer_pb2.SnapshotChunk, None]:
-    """Yield the header, the data of the file in chunks, and the digest of the data."""
+async def _chunks_of(
+    header: peer_pb2.SnapshotChunk, source: SnapshotSource
+) -> AsyncGenerator[peer_pb2.SnapshotChunk, None]:
+    """Yield the header, the data in chunks, and the digest of the data."""
     yield header
     digest = hashlib.sha256()
-    file = ThreadFile(lambda: path.open("rb"))
-    try:
-        while data := await file.use(lambda opened: opened.read(CHUNK_BYTES)):
+    async with aclosing(_data_of(source)) as pieces:
+        async for data in pieces:
             digest.update(data)
             yield peer_pb2.SnapshotChunk(data=data)
+    yield peer_pb2.SnapshotChunk(sha256=digest.digest())
+
+
+async def _data_of(source: SnapshotSource) -> AsyncGenerator[bytes, None]:
+    if isinstance(source, Streamed):
+        while data := await asyncio.to_thread(source.read, CHUNK_BYTES):
+            yield data
+        return
+    file = ThreadFile(lambda: source.open("rb"))
+    try:
+        while data := await file.use(lambda opened: opened.read(CHUNK_BYTES)):
+            yield data
     finally:
         await file.close()
-    yield peer_pb2.SnapshotChunk(sha256=digest.digest())
 
 
 async def receive_snapshot(

@@ -32,7 +32,7 @@ from raftkv.transport.events import PeerLoad, Removed, SnapshotReceived, Transpo
 from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
 from raftkv.transport.link import PeerAddress, PeerLink, PeerTraffic
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
-from raftkv.transport.snapshot_stream import receive_snapshot, send_snapshot
+from raftkv.transport.snapshot_stream import SnapshotSource, receive_snapshot, send_snapshot
 from raftkv.transport.streams import Streams
 from raftkv.transport.tcp_info import TcpInfo, tcp_info
 
@@ -251,13 +251,13 @@ class PeerTransport:
         for link in self._links.values():
             link.flush()
 
-    async def send_snapshot(self, message: InstallSnapshot, path: Path) -> int:
-        """Send the snapshot file at `path`. Returns the index up to which both logs then match.
+    async def send_snapshot(self, message: InstallSnapshot, source: SnapshotSource) -> int:
+        """Send a snapshot. Returns the index up to which both logs then match.
 
         Raises:
             PeerError: the peer is unknown, refused the snapshot or stopped reading, or the stream broke.
             ResourceExhausted: the peer could not store the snapshot.
-            OSError: the file could not be read.
+            OSError, StorageError: the snapshot could not be read.
         """
         link = self._links.get(message.receiver)
         if link is None:
@@ -268,7 +268,7 @@ class PeerTransport:
                 address,
                 self._handshake.hello(link.node),
                 message,
-                path,
+                source,
                 tls=self.client_context,
                 dial_wait_s=self._dial_wait_s,
             )

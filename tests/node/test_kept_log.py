@@ -164,3 +164,15 @@ async def test_entries_are_kept_while_a_backup_reads(members, monkeypatch, numbe
     else:
         monkeypatch.setattr(kept_log, "READER_S" if end == "silence" else "READER_BYTES", 0)
     await eventually(lambda: member.raft.first_index > index + 1)
+
+
+async def test_a_slow_snapshot_does_not_cost_another_follower_its_entries(members: dict[int, Member]) -> None:
+    leader = members[1]
+    for number in range(10):
+        await leader.put(b"%d" % number, bytes(500))
+    kept = kept_log.KeptLog(leader.raft, leader.path, bytes_retained=0, failed=pytest.fail, send=leader.link.send)
+    kept.surplus_index = last = leader.raft.applied_index
+
+    kept.compact(snapshot_indexes=[last - 8, last - 2], state_bytes=3000)
+
+    assert leader.raft.first_index == last - 1

@@ -1,4 +1,4 @@
-"""snapshots: one copy for all who are behind, truth to Raft about what arrived, and no files left lying about."""
+"""snapshots: a transfer for each follower, truth to Raft about what arrived, and no files left lying about."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import dataclasses
 import os
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -64,9 +64,14 @@ class Prepared:
         path.write_bytes(b"image")
         return self.meta
 
+    def stream(self, *, is_slow: bool) -> Iterator[bytes]:
+        yield from (b"ima", b"ge")
+
+    def close(self) -> None: ...
+
 
 class Machine:
-    bytes_in_use = bytes_on_disk = 1000
+    snapshot_bytes = 1000
 
     def __init__(self) -> None:
         self.meta = META
@@ -111,8 +116,8 @@ class Courier:
 
     def set_peers(self, members: Sequence[Any]) -> None: ...
 
-    async def send_snapshot(self, message: InstallSnapshot, path: Path) -> int:
-        self.contents.append(path.read_bytes())
+    async def send_snapshot(self, message: InstallSnapshot, source: Any) -> int:
+        self.contents.append(source.read_bytes() if isinstance(source, Path) else source.read(100))
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self.streams.append((message, done))
         return await done
@@ -124,7 +129,7 @@ class Courier:
 
     @property
     def receivers(self) -> list[int]:
-        return [message.receiver for message, _ in self.streams]
+        return sorted(message.receiver for message, _ in self.streams)
 
 
 def leading(raft: Raft) -> Raft:
@@ -158,9 +163,9 @@ def fallen_behind(raft: Raft, node: int) -> None:
 
 
 class Bench:
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, base: SnapshotMeta = META) -> None:
         self.directory = empty_directory(path / "snapshots")
-        self.raft = new_raft(1, base=META, hard_state=HardState(term=1))
+        self.raft = new_raft(1, base=base, hard_state=HardState(term=1))
         self.machine = Machine()
         self.applier = DirectApplier(self.machine)
         self.courier = Courier()
@@ -187,22 +192,44 @@ async def bench(tmp_path: Path) -> Bench:
 # Sent
 
 
-async def test_one_recent_copy_serves_several_followers(bench: Bench) -> None:
+def set_free(monkeypatch: pytest.MonkeyPatch, mebibytes: int) -> None:
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=mebibytes, f_frsize=1 << 20))
+
+
+@pytest.mark.parametrize(("free", "files"), [(5000, 2), (900, 0)], ids=["room", "half full"])
+async def test_a_follower_waits_neither_for_another_nor_for_room(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, free: int, files: int
+) -> None:
+    set_free(monkeypatch, free)
+    bench.machine.snapshot_bytes = 1000 << 20
     leading(bench.raft)
-    bench.duty.send_to(2)
-    bench.duty.send_to(3)
-    first = await bench.courier.stream(0)
-    await settled()
-    assert bench.courier.receivers == [2]
 
-    first.set_result(5)
-    (await bench.courier.stream(1)).set_result(5)
+    for node in (2, 3, 2):
+        bench.duty.send_to(node)
+    await bench.courier.stream(1)
+
+    assert (bench.courier.receivers, bench.courier.contents, len(bench.files())) == ([2, 3], [b"image"] * 2, files)
+    bench.duty.cancel()
     await eventually(lambda: bench.duty.oldest_index_in_use is None)
-
-    assert bench.courier.receivers == [2, 3]
-    assert bench.courier.contents == [b"image", b"image"]
-    assert bench.machine.prepared_count == 1
     assert bench.files() == []
+
+
+async def test_a_filling_disk_ends_the_transfer_to_a_spare_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bench = Bench(tmp_path, SnapshotMeta(5, 1, Membership(voters=VOTERS, learners=frozenset({4}))))
+    set_free(monkeypatch, 200)
+    leading(bench.raft)
+    bench.duty.send_to(4)
+    spare = await bench.courier.stream(0)
+    bench.duty.send_to(3)
+    voter = await bench.courier.stream(1)
+
+    set_free(monkeypatch, 99)
+    await eventually(spare.cancelled)
+    assert not voter.done()
+    set_free(monkeypatch, 15)
+    await eventually(lambda: voter.cancelled() and bench.duty.oldest_index_in_use is None)
 
 
 async def test_a_snapshots_message_describes_its_contents(bench: Bench) -> None:
@@ -248,6 +275,7 @@ async def test_raft_is_notified_of_a_failed_snapshot(bench: Bench, error: Except
     woken: list[bool] = []
     bench.on_events = lambda: woken.append(True)
     bench.duty.send_to(2)
+    await bench.courier.stream(0)
     bench.duty.send_to(3)
 
     (await bench.courier.stream(0)).set_exception(error)
@@ -315,44 +343,20 @@ async def test_a_later_request_gets_a_new_copy(bench: Bench) -> None:
     assert bench.machine.prepared_count == 2
 
 
-async def test_an_outdated_copy_is_not_sent(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    bench.duty.send_to(3)
-    stream = await bench.courier.stream(0)
-
-    last = bench.raft.last_index
-    bench.raft.step(
-        AppendResponse(sender=3, receiver=1, term=bench.raft.term, prev_index=5, accepted=True, match_index=last)
-    )
-    carried_out(bench.raft)
-    bench.raft.compact(last)
-    bench.machine.meta = SnapshotMeta(last, bench.raft.term, META.membership)
-    stream.set_result(5)
-    (await bench.courier.stream(1)).set_result(last)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
-
-    assert [message.snapshot.index for message, _ in bench.courier.streams] == [META.index, last]
-
-
 async def test_a_deposed_leader_sends_no_snapshot(bench: Bench) -> None:
     leading(bench.raft)
     bench.duty.send_to(2)
-    bench.duty.send_to(3)
-    stream = await bench.courier.stream(0)
 
     bench.raft.step(HeartbeatRequest(sender=3, receiver=1, term=9, commit_index=0))
-    stream.set_result(5)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    await eventually(lambda: bench.machine.prepared_count and bench.duty.oldest_index_in_use is None)
 
-    assert bench.courier.receivers == [2]
+    assert bench.courier.receivers == []
     assert bench.files() == []
 
 
 async def test_a_transfer_is_cancelled_when_leadership_is_lost(bench: Bench) -> None:
     leading(bench.raft)
     bench.duty.send_to(2)
-    bench.duty.send_to(3)
     stream = await bench.courier.stream(0)
     bench.duty.reconsider(removed=())
     await settled()
@@ -369,9 +373,10 @@ async def test_a_transfer_is_cancelled_when_leadership_is_lost(bench: Bench) -> 
 
 async def test_a_transfer_to_a_removed_member_is_cancelled(bench: Bench) -> None:
     leading(bench.raft)
-    for node in (2, 4, 3):
-        bench.duty.send_to(node)
+    bench.duty.send_to(2)
     stream = await bench.courier.stream(0)
+    for node in (4, 3):
+        bench.duty.send_to(node)
 
     bench.duty.reconsider(removed={2, 4})
     (await bench.courier.stream(1)).set_result(5)
@@ -533,7 +538,7 @@ def test_leftovers_of_a_crash_are_deleted_at_the_start(tmp_path: Path) -> None:
 
 async def test_a_copy_that_would_fill_the_disk_is_not_begun(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the copy fills the disk, the leader cannot write its log, and stops."""
-    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=0, f_frsize=4096))
+    set_free(monkeypatch, 0)
     leading(bench.raft)
     woken: list[Any] = []
     bench.on_events = lambda: woken.append(bench.inbox.take())

@@ -2,7 +2,7 @@
 
 The state is first copied into a file, because the disk is usually faster than the client. A slow client therefore keeps
 only a deleted file open, and does not prevent the database from reusing its pages. If the disk has no room for the
-copy, the database is streamed directly.
+copy, the database is streamed directly, and the stream fails if the database must grow before it ends.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NO_NODE
 from raftkv.state.machine import PreparedSnapshot
 from raftkv.state.machine.export import export_chunks, exported, exported_bytes
+from raftkv.state.mvcc.environment import CopyAbortedError
 from raftkv.version import etcd_storage_version
 
 STREAMS_MAX = 2
@@ -80,6 +81,8 @@ class SnapshotStreams:
                 remaining = max(0, remaining - len(piece))
                 yield rpc_pb2.SnapshotResponse(remaining_bytes=remaining, blob=piece, version=version)
             self._node.flight.backed_up(size)
+        except CopyAbortedError as error:
+            raise Unavailable(f"raftkv: {error}; try again", outcome=Outcome.NOT_APPLIED) from None
         finally:
             # Close the copy of the state on the thread that reads it. If the thread is still reading a piece of the
             # snapshot, it finishes this read before it closes the copy.
@@ -113,7 +116,7 @@ def _open(opened: ExitStack, prepared: PreparedSnapshot, path: Path, state_bytes
     The copy is deleted while it is open, so that its space is freed when `opened` is closed or the process ends.
     """
     if free_bytes(path.parent) < state_bytes + FREE_BYTES_MIN:
-        return exported(opened.enter_context(closing(prepared.stream()))), prepared.bytes_max
+        return exported(opened.enter_context(closing(prepared.stream(is_slow=True)))), prepared.bytes_max
     try:
         prepared(path)
         file = opened.enter_context(path.open("rb"))

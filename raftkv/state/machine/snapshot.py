@@ -18,6 +18,7 @@ import hashlib
 import os
 import shutil
 import struct
+import threading
 from collections.abc import Generator
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -80,16 +81,16 @@ class PreparedSnapshot:
                 raise
         return self.meta
 
-    def stream(self) -> Generator[bytes]:
+    def stream(self, *, is_slow: bool = False) -> Generator[bytes]:
         """Return the content of the snapshot file in pieces. The caller must close the iterator, unless it reads all
-        pieces.
+        pieces. For `is_slow`, see `Environment.copied`.
 
         Raises:
             CorruptionError, StorageError
         """
         digest = hashlib.sha256()
         size = 0
-        with self, closing(self._environment.copied(self._reader)) as pieces:
+        with self, closing(self._environment.copied(self._reader, is_slow=is_slow)) as pieces:
             for piece in pieces:
                 digest.update(piece)
                 size += len(piece)
@@ -111,6 +112,29 @@ class PreparedSnapshot:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class SnapshotReader:
+    """Reads a prepared snapshot like a file, at the pace of another host. Any thread may call its methods, which block."""
+
+    def __init__(self, prepared: PreparedSnapshot) -> None:
+        self._prepared = prepared
+        self._pieces = prepared.stream(is_slow=True)
+        self._buffer = b""
+        self._lock = threading.Lock()
+
+    def read(self, size: int) -> bytes:
+        """Return the next bytes. Even a size of 0 starts the copy. Raises CorruptionError and StorageError."""
+        with self._lock:
+            while len(self._buffer) <= size and (piece := next(self._pieces, b"")):
+                self._buffer += piece
+            data, self._buffer = self._buffer[:size], self._buffer[size:]
+            return data
+
+    def close(self) -> None:
+        with self._lock:
+            self._pieces.close()
+            self._prepared.close()
 
 
 def read_seal(path: Path) -> Seal:

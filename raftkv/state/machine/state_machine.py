@@ -229,6 +229,11 @@ class StateMachine:
         return self._use.stored_bytes + self._use.memory_bytes
 
     @property
+    def snapshot_bytes(self) -> int:
+        """Estimated disk space for a copy of the last commit. With compression, a file takes less than its pages."""
+        return min(self._use.stored_bytes, self._store.environment.file_bytes)
+
+    @property
     def index_bytes(self) -> int:
         """Estimated size of the index in memory at the last commit."""
         return self._use.index_bytes

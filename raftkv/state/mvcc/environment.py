@@ -26,9 +26,9 @@ from __future__ import annotations
 import os
 import socket
 import threading
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -48,12 +48,18 @@ DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
 MAP_STEP_BYTES = 1 << 20
 GROWTH_FACTOR = 2
+ROOM_SHARE_MIN = 1 / 8
+"""If less of the map is free, slow copies are aborted, so that it can grow before it is full."""
 VIEWS_MAX = 64
 """Maximum number of open read transactions of other threads, for example to write snapshots."""
 VERSIONS_PER_PAGE_MIN = 36
 """A key with more than this number of versions has index pages of its own, which LMDB's statistics do not count."""
 
 PIECE_BYTES = 1 << 18
+
+
+class CopyAbortedError(StorageError):
+    """A slow copy was aborted, because the store would have had to wait for it."""
 
 
 class Reader:
@@ -138,6 +144,7 @@ class Environment:
         """False from `create_long_keys` until the next commit."""
         self._read_ahead: ReadAhead | None = None
         self._readers = 0
+        self._slow_copies: set[socket.socket] = set()
         self._readers_changed = threading.Condition()
         data = path / DATA_FILE
         with lmdb_errors(f"open {data}"):
@@ -288,6 +295,16 @@ class Environment:
             self._readers -= 1
             self._readers_changed.notify_all()
 
+    def _wait_for_readers(self) -> None:
+        while self._readers:
+            self._abort_slow_copies()
+            self._readers_changed.wait()
+
+    def _abort_slow_copies(self) -> None:
+        while self._slow_copies:
+            with suppress(OSError):  # The receiver has been closed.
+                self._slow_copies.pop().shutdown(socket.SHUT_RDWR)
+
     def clear_stale_readers(self) -> int:
         """Free the slots of dead processes in LMDB's reader table, and return the number of these slots."""
         return self._env.reader_check()
@@ -333,12 +350,14 @@ class Environment:
     def grow(self) -> None:
         """Double the maps. Waits for open readers. The caller must not have a write transaction open."""
         with self._readers_changed:
-            self._readers_changed.wait_for(lambda: self._readers == 0)
+            self._wait_for_readers()
             self._set_map(GROWTH_FACTOR * self.map_bytes)
 
     def grow_if_half_full(self) -> bool:
         """Enlarge the maps if that of the data file is half full and no read transaction is open. Never waits."""
         with self._readers_changed:
+            if self.room_bytes < ROOM_SHARE_MIN * self.map_bytes:
+                self._abort_slow_copies()
             if self._readers or GROWTH_FACTOR * self.room_bytes > self.map_bytes:
                 return False
             self._set_map(GROWTH_FACTOR * self.map_bytes)
@@ -401,17 +420,21 @@ class Environment:
         with lmdb_errors("copy the state", descriptor):
             self._env.copyfd(descriptor, compact=True, txn=reader.txn)
 
-    def copied(self, reader: Reader) -> Generator[bytes]:
+    def copied(self, reader: Reader, *, is_slow: bool = False) -> Generator[bytes]:
         """Return the output of `copy_to` in pieces, without a file. The caller must close the iterator, unless it reads
-        all pieces.
+        all pieces. `reader` is closed when the copy ends.
+
+        A copy `is_slow` if another host sets its pace. The store never waits for such a copy, but aborts it.
 
         Raises:
             CorruptionError, StorageError
         """
+        if reader.index_txn is not reader.txn:
+            reader.index_txn.abort()  # The copy does not need it, and it would keep old pages in memory.
         receiver, sender = socket.socketpair()
 
         def copy() -> None:
-            with sender:
+            with sender, reader, self._abortable(sender) if is_slow else nullcontext():
                 self.copy_to(sender.fileno(), reader)
 
         with ThreadPoolExecutor(1, thread_name_prefix="raftkv-copy") as pool, receiver:
@@ -420,12 +443,27 @@ class Environment:
                 yield piece
             copying.result()
 
+    @contextmanager
+    def _abortable(self, sender: socket.socket) -> Iterator[None]:
+        with self._readers_changed:
+            self._slow_copies.add(sender)
+            self._readers_changed.notify_all()
+        try:
+            yield
+        except StorageError as error:
+            if sender in self._slow_copies:
+                raise
+            raise CopyAbortedError("the copy was aborted, because the database must grow or be closed") from error
+        finally:
+            with self._readers_changed:
+                self._slow_copies.discard(sender)
+
     def close(self) -> None:
         """Wait until all read transactions have ended, then close the LMDB environments."""
         if self.memory is not None:
             self.memory.abort()
         with self._readers_changed:
-            self._readers_changed.wait_for(lambda: self._readers == 0)
+            self._wait_for_readers()
             self._env.close()
             if self.memory is not None:
                 self.memory.env.close()
