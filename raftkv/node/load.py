@@ -7,6 +7,7 @@ import logging
 
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.health.health import Health
+from raftkv.node.health.lags import Lags
 from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits
@@ -33,6 +34,7 @@ class Load:
         self._snapshot_waits = SnapshotWaits(raft)
         self.pacer = Pacer(raft.node_id, self._loop.time())
         self.peer_loads = PeerLoads(raft)
+        self.lags = Lags(raft, self._loop.time())
         self.health = Health()
 
     @property
@@ -40,6 +42,7 @@ class Load:
         return self._monitor is not None and self._monitor.is_watching
 
     def handle(self, event: PeerEvent) -> None:
+        self.lags.handle(event)
         match event:
             case PeerLoad(node, backlog_s):
                 self.pacer.peer_reported(node, backlog_s, self._loop.time(), member=event.member)
@@ -71,6 +74,9 @@ class Load:
         if waiting := self._snapshot_waits.waiting(now_s):
             self.pacer.peer_reported(self._raft.node_id, FAR_BEHIND_S, now_s, member=waiting)
         requests.pace(now_s, members=members)
+        self.lags.tick(now_s, backlog_s=self.pacer.backlog_s)
         strain = 0.0 if self._monitor is None else self._monitor.judge.recent_strain
         backlog_s = FAR_BEHIND_S if waiting else self.pacer.reported_backlog_s
-        return self.peer_loads.report(now_s, backlog_s=backlog_s, strain=strain, member=waiting)
+        return self.peer_loads.report(
+            now_s, backlog_s=backlog_s, strain=strain, member=waiting, applying_s=self.lags.applying_s
+        )

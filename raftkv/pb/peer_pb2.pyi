@@ -130,14 +130,16 @@ class Profile(_message.Message):
     def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ...) -> None: ...
 
 class Load(_message.Message):
-    __slots__ = ("backlog_ms", "strain_percent", "member")
+    __slots__ = ("backlog_ms", "strain_percent", "member", "applying_ms")
     BACKLOG_MS_FIELD_NUMBER: _ClassVar[int]
     STRAIN_PERCENT_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
+    APPLYING_MS_FIELD_NUMBER: _ClassVar[int]
     backlog_ms: int
     strain_percent: int
     member: int
-    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ...) -> None: ...
+    applying_ms: int
+    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ..., applying_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data", "place")

@@ -74,6 +74,8 @@ class PeerLoad:
     strain: float
     member: NodeId = 0
     """The follower that has the backlog, if it is not the sender."""
+    applying_s: float = 0.0
+    """See `raftkv.node.health.lags`."""
 
 
 @immutable

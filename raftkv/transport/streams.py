@@ -322,7 +322,8 @@ class Streams:
             link.profile, link.profile_at = frame.profile, asyncio.get_running_loop().time()
         if frame.HasField("load"):
             load = frame.load
-            self._report(PeerLoad(link.node, load.backlog_ms / 1000, load.strain_percent / 100, load.member))
+            backlog_s, applying_s = load.backlog_ms / 1000, load.applying_ms / 1000
+            self._report(PeerLoad(link.node, backlog_s, load.strain_percent / 100, load.member, applying_s))
         messages = []
         for pb in frame.messages:
             message = wire.decode_message(pb)

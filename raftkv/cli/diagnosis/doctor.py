@@ -102,8 +102,8 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
 def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, StopVerdict]:
     """Return whether the cluster can continue without a member. Asks again for up to `wait_s` if waiting might help.
 
-    Under load, followers always lack the latest entries. They then count if the next look, a second later, shows that
-    they have applied them. This look is also made if there is no time to wait.
+    Before cluster version 9, members report no lag in seconds, and under load they always lack the latest entries. They
+    count if the next look, a second later, shows that they have applied them. This look is also made without time to wait.
 
     Raises:
         Failure: the members do not answer, or no member has this name.

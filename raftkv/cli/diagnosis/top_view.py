@@ -113,7 +113,7 @@ class Screen:
             blank = [Text("-")] * 6
             return [Text(member["name"]), role, Text(behind), *blank, Text(member["trouble"], style="red")]
         syncs = self._rate(member, "log_syncs")
-        is_well = member["health"] == "well"
+        is_well = member["health"] == "well" and not member["symptoms"]
         return [
             Text(member["name"]),
             role,
@@ -125,7 +125,7 @@ class Screen:
             Text(f"{member['watches']:,}"),
             Text(f"{self._rate(member, 'processor_ms') / 10:.0f} %"),
             Text(
-                "; ".join(member["reasons"]) or ("healthy" if is_well else member["health"]),
+                "; ".join(member["symptoms"]) or ("healthy" if is_well else member["health"]),
                 style="" if is_well else "red",
             ),
         ]

@@ -8,6 +8,7 @@ from typing import Final
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.lineage import lineage_remedy
 from raftkv.diagnosis.doctor.spares import is_replaced, next_change, spares_of
+from raftkv.diagnosis.doctor.symptoms import lag_of
 from raftkv.raft.types import NodeId
 
 NOT_YET: Final = "not connected yet"
@@ -23,8 +24,8 @@ def reason(cluster: Cluster, member: Member) -> str:
         return f"{member.name} does not answer: {member.trouble}"
     if member.is_stuck and member.report is not None:
         return f"{member.name} is unhealthy: {'; '.join(member.report.reasons)}"
-    if member.is_trailing:
-        return f"{member.name} is {member.entries_behind or 0:,} entries behind"
+    if member.is_trailing and not _link_trouble(cluster, member):
+        return f"{member.name} is {lag_of(member.lag)}"
     if trouble := _link_trouble(cluster, member):
         return f"the others cannot reach {member.name} at {', '.join(member.peer_urls)}: {trouble}"
     return f"{member.name} has no leader"
@@ -40,7 +41,9 @@ def remedy(cluster: Cluster, member: Member) -> str:
         return f"wait: {next_change(cluster)}"
     if member.answer is None and not member.is_heard:
         return f"start {member.name} again, or: {replacement(cluster, member.node)}"
-    if member.is_trailing:
+    if member.is_stuck:
+        return f"repair the host of {member.name}, or: {replacement(cluster, member.node)}"
+    if member.is_trailing and not _link_trouble(cluster, member):
         return f"wait until {member.name} has caught up"
     if trouble := _link_trouble(cluster, member):
         return link_remedy(cluster, member, trouble)

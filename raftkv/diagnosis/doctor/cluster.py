@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from raftkv.pb.report_pb2 import NodeReport
+from raftkv.raft.lag import Lag, has_caught_up
 from raftkv.raft.quorum import has_quorum, majority
 from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import NO_NODE, Membership, NodeId
 
-TRAILING_ENTRIES: Final = 10_000
-"""A member that lacks this many log entries must catch up before it can replace a lost member in the quorum."""
 SILENT_TIMEOUTS: Final = 3
 """If a leader and a follower have exchanged no messages for this many election timeouts, one of them has failed."""
 OLDER: Final = "it runs an older raftkv, which does not report its status"
@@ -34,7 +33,6 @@ class Member:
     Attributes:
         trouble: why the member has sent no report; an empty string if it has sent one.
         entries_behind: number of committed entries that the member lacks; None if unknown.
-        is_trailing: whether the member lacks too many entries to take part in a quorum now.
         is_heard: whether other members receive the member's messages, although it does not answer the caller.
         was_started: whether the member was ever started. A new member has no name before its first start.
     """
@@ -47,13 +45,22 @@ class Member:
     answer: Answer | None = None
     trouble: str = ""
     entries_behind: int | None = None
-    is_trailing: bool = False
+    lag: Lag = field(default_factory=Lag)
     is_heard: bool = False
     was_started: bool = True
 
     @property
     def report(self) -> NodeReport | None:
         return None if self.answer is None else self.answer.report
+
+    @property
+    def is_trailing(self) -> bool:
+        return not has_caught_up(self.lag)
+
+    @property
+    def is_timed(self) -> bool:
+        """Whether the lag is known in seconds. Before cluster version 9, leaders and followers do not measure it."""
+        return self.lag.seconds is not None and (self.report is None or self.report.pacing.HasField("applying"))
 
     @property
     def is_stuck(self) -> bool:
@@ -70,7 +77,7 @@ class Cluster:
     Attributes:
         leader: the leader, according to the available members; NO_NODE if there is none.
         leader_since: time of the leader's election, in seconds since 1970; 0 if unknown.
-        serving: voters that follow the leader and lack few entries. A voter that sent no report is included if other
+        serving: voters that follow the leader and have caught up. A voter that sent no report is included if other
             members receive its messages.
         successors: voters that could lead half of the voters, because they can reach the tie-breaker record.
         replaced: for each absent member that was demoted, by name, a description; see `spares.replacements`.
@@ -87,8 +94,12 @@ class Cluster:
 
     @property
     def has_quorum(self) -> bool:
-        """Whether the cluster has a quorum, so that writes are possible."""
-        return self.leader != NO_NODE and has_quorum(self.membership, self.serving)
+        """Whether the cluster has a quorum, so that writes are possible. A voter acknowledges entries before it applies
+        them, so only the entries that it lacks count here.
+        """
+        untimed = (replace(one, lag=replace(one.lag, seconds=None)) for one in self.members)
+        storing = self.serving | {one.node for one in untimed if _serves(one, self.leader)}
+        return self.leader != NO_NODE and has_quorum(self.membership, storing)
 
     @property
     def has_tie_breaker(self) -> bool:
@@ -182,6 +193,7 @@ def assembled(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Clus
     leading = by_node[leader].report if leader in by_node else None
     behind = _entries_behind(leading, newest, by_node)
     snapshots = {one.member for one in leading.followers if one.state == "snapshot"} if leading else set()
+    lags_s = dict(leading.lags) if leading else {}
     membership = Membership(frozenset(newest.voters), frozenset(newest.outgoing_voters))
     members = tuple(
         Member(
@@ -193,7 +205,7 @@ def assembled(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Clus
             answer=by_node.get(one.ID),
             trouble="" if one.ID in by_node else troubles.get(one.ID, "its address is not known"),
             entries_behind=behind.get(one.ID),
-            is_trailing=one.ID in snapshots or behind.get(one.ID, 0) > TRAILING_ENTRIES,
+            lag=Lag(entries=behind.get(one.ID, 0), seconds=lags_s.get(one.ID), needs_snapshot=one.ID in snapshots),
             is_heard=one.ID not in by_node and _is_heard(one.ID, leader, [answer.report for answer in answers]),
             was_started=bool(one.name) or one.ID in by_node,
         )

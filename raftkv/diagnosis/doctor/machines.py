@@ -10,8 +10,10 @@ from shlex import quote
 from typing import Final
 
 from raftkv.diagnosis.doctor.absence import replacement
-from raftkv.diagnosis.doctor.cluster import Cluster, Member
+from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.diagnosis.doctor.symptoms import CLOCKS_APART_S, clock_ahead_s, clock_error_s
+from raftkv.diagnosis.why.explanation import listed
 from raftkv.durations import BOUNDS_S
 from raftkv.pb.report_pb2 import NodeReport
 
@@ -23,7 +25,6 @@ QUOTA_FULL: Final = 0.9
 FREE_SHARE_MIN: Final = 0.05
 FREE_BYTES_MIN: Final = 1 << 30
 """The doctor warns if a disk has fewer free bytes than this, and also less than `FREE_SHARE_MIN` of its size."""
-CLOCKS_APART_S: Final = 1.0
 DAY_S: Final = 86_400.0
 CERTIFICATE_S: Final = 14 * DAY_S
 FILES_MIN: Final = 4_096
@@ -167,20 +168,17 @@ def _clocks(cluster: Cluster) -> Iterator[Finding]:
     answered = [one for one in cluster.members if one.answer is not None]
     if not answered:
         return
-    first = max(answered, key=lambda one: _ahead_s(one)[0])
-    last = min(answered, key=lambda one: _ahead_s(one)[1])
-    apart_s = _ahead_s(first)[0] - _ahead_s(last)[1]
+    first = max(answered, key=lambda one: clock_ahead_s(one)[0])
+    last = min(answered, key=lambda one: clock_ahead_s(one)[1])
+    apart_s = clock_ahead_s(first)[0] - clock_ahead_s(last)[1]
     if apart_s > CLOCKS_APART_S:
+        wrong = [one.name for one in answered if clock_error_s(cluster, one)]
+        which = (
+            f"the clock of {listed(wrong)}, which differs from the majority" if wrong else "the clocks of both hosts"
+        )
         yield Finding(
             check="clock",
             what=f"the clock of {first.name} is {apart_s:.1f} s ahead of the clock of {last.name}",
             why="timestamps in logs and the expiry of certificates depend on the clocks",
-            mend="synchronize the clocks of both hosts: timedatectl set-ntp true",
+            mend=f"synchronize {which}: timedatectl set-ntp true",
         )
-
-
-def _ahead_s(member: Member) -> tuple[float, float]:
-    """Return the minimum and maximum difference between a member's clock and the caller's clock."""
-    assert member.answer is not None, f"{member.name} has not answered"
-    answer = member.answer
-    return answer.report.clock - answer.answered_at, answer.report.clock - answer.asked_at

@@ -10,6 +10,7 @@ from typing import Final
 from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy, replacement
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.diagnosis.doctor.symptoms import lag_with_cause
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
@@ -75,9 +76,9 @@ def _trailing(cluster: Cluster) -> Iterator[Finding]:
         if member.is_trailing and (member.answer is not None or member.is_heard):
             yield Finding(
                 check="lag",
-                what=f"{member.name} is {member.entries_behind or 0:,} entries behind",
+                what=f"{member.name} is {lag_with_cause(member)}",
                 why="until it has caught up, it cannot replace a failed member in the quorum",
-                mend="wait; if it falls further behind, its disk or network is too slow: raftkv endpoint status --cluster -w table",
+                mend="wait if it has just returned; if it falls further behind, compare its host with the others: raftkv top",
             )
 
 

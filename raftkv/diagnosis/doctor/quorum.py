@@ -84,7 +84,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             mend=_one_more_voter(cluster),
         )
         return
-    if cluster.spare == 0:
+    if cluster.spare <= 0:
         yield _none_to_spare(cluster)
     elif voters % 2 == 0 and not cluster.successors:
         yield Finding(
@@ -112,7 +112,7 @@ def _one_more_voter(cluster: Cluster) -> str:
         return f"raftkv member add NAME --learner --peer-urls={cluster.peer_scheme}://HOST:2380"
     if not learner.was_started:
         return f"start the new member {called(learner)} {START_NEW}"
-    if cluster.has_tie_breaker:
+    if cluster.has_tie_breaker or spares_of(cluster).voters > len(cluster.membership.voters):
         return f"start {learner.name} again if it is down; it becomes a voter automatically when it has caught up"
     return f"when {learner.name} has caught up: raftkv member promote {quote(learner.name)}"
 
@@ -200,14 +200,14 @@ class StopVerdict:
 def may_stop(cluster: Cluster, member: Member, *, applied_index: int = 0) -> StopVerdict:
     """Decide whether the others can continue without this member, whether or not it is available now.
 
-    Only voters that have reached `applied_index` count. Even a few missing entries can hold thousands of writes, and
-    if a voter with a backlog becomes the leader, clients wait for it.
+    Only voters that have caught up count. If the lag of one is not known in seconds, it must also have reached
+    `applied_index`, because even a few entries can hold thousands of writes.
     """
     if not member.is_voter:
         return StopVerdict(may_stop=True, why=f"{member.name} is not a voter")
     serving = [one for one in cluster.members if one.node in cluster.serving]
     stuck = [one for one in serving if one.is_stuck]
-    late = [one for one in serving if not one.is_stuck and not cluster.has_reached(one, applied_index)]
+    late = [one for one in serving if not (one.is_stuck or one.is_timed or cluster.has_reached(one, applied_index))]
     reasons = [reason(cluster, one) for one in (*_missing(cluster), *stuck) if one != member]
     reasons += [f"{one.name} is still catching up" for one in late if one != member]
     if not cluster.has_quorum:

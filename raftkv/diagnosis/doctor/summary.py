@@ -12,6 +12,7 @@ from raftkv.diagnosis.doctor import backups, lineage, machines, members, overdue
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
+from raftkv.diagnosis.doctor.symptoms import symptoms
 from raftkv.diagnosis.doctor.tie_breaker import described_as_json
 from raftkv.pb.report_pb2 import NodeReport
 
@@ -87,6 +88,8 @@ def _member(cluster: Cluster, member: Member) -> dict[str, Any]:
         "is_serving": member.node in cluster.serving,
         "trouble": member.trouble or None,
         "entries_behind": member.entries_behind,
+        "lag_ms": None if member.lag.seconds is None else round(member.lag.seconds * 1000),
+        "symptoms": list(symptoms(cluster, member)),
         "client_urls": list(member.client_urls),
     }
     return found | (_reported(cluster, member.report) if member.report is not None else {})

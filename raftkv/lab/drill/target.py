@@ -10,6 +10,7 @@ from itertools import product
 
 from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
 from raftkv.diagnosis.doctor.quorum import may_stop
+from raftkv.diagnosis.doctor.symptoms import lag_of
 from raftkv.errors import Code, RequestError, Unimplemented
 from raftkv.lab.cluster import probe
 from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, metadata, reason
@@ -19,13 +20,13 @@ from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.grpc_status import CallEnded, NotConnected
 from raftkv.pb import paths, report_pb2, rpc_pb2
+from raftkv.raft.lag import Lag, has_caught_up
 
 ANNOUNCED_S = 5.0
 """Maximum time, in seconds, until the members of a new cluster have announced their client URLs."""
 SETTLED_S = 3.0
 """Maximum time, in seconds, until an election has ended or a node that was just started is ready."""
 VOTERS_MIN = 3
-LAG_MAX = 10_000
 POLL_S = 0.05
 
 
@@ -162,13 +163,19 @@ def look(target: Target) -> tuple[str, str]:
     views = {(answer.leader_id, answer.term) for answer in found.values()}
     if len(views) > 1:
         return "the nodes do not agree on the leader", ""
-    behind = max(answer.applied_index for answer in found.values()) - LAG_MAX
-    late = [name for name, answer in found.items() if answer.applied_index < behind]
-    if late:
-        return f"{', '.join(late)} {'is' if len(late) == 1 else 'are'} more than {LAG_MAX:,} entries behind", ""
+    if late := _trailing(target, found):
+        return "; ".join(late), ""
     # Find the leader by the IDs in the responses, because a member that has lost its data has a new ID.
     leader_id = next(iter(views))[0]
     return "", next((name for name, answer in found.items() if answer.member_id == leader_id), "")
+
+
+def _trailing(target: Target, statuses: Mapping[str, probe.NodeAnswer]) -> list[str]:
+    """Describe the members that have not caught up. For those of older releases, count the unapplied entries."""
+    cluster, newest = _cluster(target), max(status.applied_index for status in statuses.values())
+    lags = {name: Lag(entries=newest - status.applied_index) for name, status in statuses.items()}
+    lags |= {one.name: one.lag for one in (cluster.members if cluster else ()) if one.is_timed and one.name in lags}
+    return [f"{name} is {lag_of(lag)}" for name, lag in lags.items() if not has_caught_up(lag)]
 
 
 def common_hash(

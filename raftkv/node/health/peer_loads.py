@@ -30,16 +30,19 @@ class PeerLoads:
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._strains: dict[NodeId, float] = {}
-        self._sent = (0.0, 0.0)
+        self._sent = (0.0, 0.0, 0.0)
         self._sent_at = -math.inf
         self._is_due = False
 
-    def report(self, now_s: float, *, backlog_s: float, strain: float, member: NodeId = NO_NODE) -> PeerLoad | None:
+    def report(
+        self, now_s: float, *, backlog_s: float, strain: float, member: NodeId = NO_NODE, applying_s: float = 0.0
+    ) -> PeerLoad | None:
         """Return this node's load if it has changed. A backlog is also repeated, because its reports expire."""
-        load = (backlog_s, strain if strain * STRAIN_RATIO > 1 else 0.0)
+        strain = strain if strain * STRAIN_RATIO > 1 else 0.0
+        load = (backlog_s, strain, applying_s)
         if (load != self._sent or backlog_s or self._is_due) and now_s - self._sent_at >= REPORT_EVERY_S:
             self._sent, self._sent_at, self._is_due = load, now_s, False
-            return PeerLoad(self._raft.node_id, *load, member)
+            return PeerLoad(self._raft.node_id, backlog_s, strain, member, applying_s)
         return None
 
     def received(self, load: PeerLoad) -> None:

@@ -39,6 +39,7 @@ from raftkv.node.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import MembershipChange, MembershipChangeRefused, NotLeader, RoleName
 from raftkv.raft.errors import LearnerNotReady
+from raftkv.raft.lag import has_caught_up
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import Membership, NodeId
 from raftkv.state.machine import MemberTable
@@ -264,6 +265,9 @@ class Members:
 
     def _append(self, wanted: MembershipChange, data: bytes) -> int:
         """Append a membership change to the log, and return the index of its entry."""
+        promoted = wanted.voters & self._node.raft.membership.learners
+        if not all(has_caught_up(lag) for node, lag in self._node.load.lags.measured().items() if node in promoted):
+            raise FailedPrecondition(LEARNER_NOT_READY)
         try:
             return self._node.propose_membership(wanted, data)
         except LearnerNotReady:

@@ -55,6 +55,7 @@ class VoterKeeper:
             settings=settings,
             connected=connected,
             zones=zones,
+            lags=node.load.lags.measured,
             now_s=self._now(),
             step_s=2 * look_s,
             probation_s=PROBATION_S * look_s / LOOK_S,

@@ -14,13 +14,12 @@ from raftkv.node.health.health import Severity
 from raftkv.node.membership.spares import SETTLE_S, Exchange, Standing, next_exchange, ready_spares
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import Raft, RoleName
+from raftkv.raft.lag import Lag, has_caught_up
 from raftkv.raft.progress import ProgressState
 from raftkv.raft.status import FollowerStatus
 from raftkv.raft.types import NodeId
 from raftkv.state.machine.promised_votes import has_promised_vote
 
-BEHIND_MAX: Final = 1000
-"""A learner is ready to vote if it lacks at most this many entries, which it receives within a fraction of a second."""
 PROBATION_S: Final = 2.0
 """Time for which a learner that has returned must answer without interruption before a quorum may depend on it. A
 flapping link, or a host that hangs while it boots, often works for a shorter time.
@@ -34,6 +33,7 @@ class VoterWatch:
         settings: returns the cluster settings that this node has applied.
         connected: returns the peers to which a connection is open.
         zones: returns the known zone of each member, including this node.
+        lags: on the leader, returns how far each member is behind.
         now_s: the current time, on the clock of later calls of `look`.
         step_s: the most time that one call of `look` counts. After a longer interval, this node itself was stalled.
         probation_s: see `PROBATION_S`.
@@ -46,6 +46,7 @@ class VoterWatch:
         settings: Callable[[], ClusterSettings],
         connected: Callable[[], Collection[NodeId]],
         zones: Callable[[], Mapping[NodeId, str]],
+        lags: Callable[[], Mapping[NodeId, Lag]],
         now_s: float,
         step_s: float,
         probation_s: float = PROBATION_S,
@@ -54,6 +55,7 @@ class VoterWatch:
         self._settings = settings
         self._connected = connected
         self._zones = zones
+        self._lags = lags
         self._step_s = step_s
         self._probation_s = probation_s
         self._now_s = now_s
@@ -169,11 +171,11 @@ class VoterWatch:
 
     def _standings(self) -> dict[NodeId, Standing]:
         raft, zones = self._raft, self._zones()
-        followers, commit_index = raft.status().followers, raft.commit_index
+        followers, lags = raft.status().followers, self._lags()
         return {
             node: Standing(
                 gone_s=self._gone_s.get(node, 0.0),
-                is_current=node in followers and _is_current(followers[node], commit_index),
+                is_current=node in followers and _is_current(followers[node], lags[node]),
                 zone=zones.get(node, ""),
                 probation_s=self._probation_left_s(node),
             )
@@ -187,10 +189,7 @@ def _works(follower: FollowerStatus) -> bool:
     return follower.recent_active and severity is not None and severity < Severity.STUCK
 
 
-def _is_current(follower: FollowerStatus, commit_index: int) -> bool:
+def _is_current(follower: FollowerStatus, lag: Lag) -> bool:
     return (
-        _works(follower)
-        and not follower.severity
-        and follower.state is ProgressState.REPLICATE
-        and follower.match_index + BEHIND_MAX >= commit_index
+        _works(follower) and not follower.severity and follower.state is ProgressState.REPLICATE and has_caught_up(lag)
     )

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from raftkv.diagnosis.doctor.backups import RECENT_S
-from raftkv.diagnosis.doctor.cluster import TRAILING_ENTRIES, spare_of
+from raftkv.diagnosis.doctor.cluster import spare_of
 from raftkv.diagnosis.drill_result import DrillResult
 from raftkv.raft import RoleName
+from raftkv.raft.lag import Lag, has_caught_up
 from raftkv.raft.status import RaftStatus
 from raftkv.raft.tie_breaker import VOTERS_TIED, TieBreakerRecord
+from raftkv.raft.types import NodeId
 from raftkv.server import Sources
 from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.metrics.names import OUR_HELP
@@ -41,9 +43,9 @@ class OwnCollector(Collector):
         yield _gauge("voters", len(raft.membership.voters))
         yield _gauge("learners", len(raft.membership.learners))
         if raft.role is RoleName.LEADER:  # Only the leader knows which members it reaches.
-            yield _gauge(
-                "failures_tolerated", failures_tolerated(raft.status(), self._sources.node.tie_breaker.content)
-            )
+            node = self._sources.node
+            tolerated = failures_tolerated(raft.status(), node.load.lags.measured(), node.tie_breaker.content)
+            yield _gauge("failures_tolerated", tolerated)
         yield self._spares()
         yield from self._tie_breaker()
         yield _gauge("last_failover_timestamp_seconds", flight.failover_at)
@@ -123,14 +125,11 @@ def _counter(name: str, *labels: str) -> CounterMetricFamily:
     return CounterMetricFamily(PREFIX + name, OUR_HELP[PREFIX + name], labels=labels)
 
 
-def failures_tolerated(status: RaftStatus, record: TieBreakerRecord | None) -> int:
+def failures_tolerated(status: RaftStatus, lags: Mapping[NodeId, Lag], record: TieBreakerRecord | None) -> int:
     """Return how many more voters can fail, from the leader's status and its last read of the tie-breaker's record."""
     membership = status.membership
-    serving = {
-        node
-        for node, one in status.followers.items()
-        if one.recent_active and status.commit_index - one.match_index <= TRAILING_ENTRIES
-    }
+    active = {status.node_id, *(node for node, one in status.followers.items() if one.recent_active)}
+    serving = {node for node in active if has_caught_up(lags[node])}
     is_tied = len(membership.voters) in VOTERS_TIED and not membership.is_joint
     successors = membership.voters if is_tied and record is not None and record.term <= status.term else ()
-    return max(0, spare_of(membership, serving | {status.node_id}, successors))
+    return max(0, spare_of(membership, serving, successors))

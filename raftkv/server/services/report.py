@@ -112,6 +112,7 @@ class ReportService:
             last_term=raft.term_at(raft.last_index) or 0,
             last_index=raft.last_index,
             followers=self._followers(),
+            lags={one: lag.seconds for one, lag in node.load.lags.measured().items() if lag.seconds is not None},
             severity=node.health.severity.name.lower(),
             reasons=node.health.reasons,
             alarms=[one.message() for one in self._machine.records.alarms],
@@ -140,6 +141,7 @@ class ReportService:
             held=self._guard.held,
             pacing=report_pb2.Pacing(
                 backlog=node.pacer.backlog_s,
+                applying=node.load.lags.applying_s,
                 is_left_behind=node.pacer.is_left_behind,
                 slowed=[report_pb2.Slowed(member=one, share=share) for one, share in node.pacer.slowed_shares.items()],
                 is_refusing=node.admission.is_overloaded,

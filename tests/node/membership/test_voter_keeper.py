@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
+from raftkv.node.health.lags import Lags
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.pb.settings_pb2 import ClusterSettings
 from tests.raft.cluster import cluster, voters
@@ -40,7 +41,13 @@ class Pair:
 async def pair_after_the_probation() -> AsyncIterator[Pair]:
     pair: Any = Pair()
     stopped, flight = asyncio.get_running_loop().create_future(), SimpleNamespace(note=lambda kind, **fields: None)
-    node: Any = SimpleNamespace(raft=pair.group[1], stopped=stopped, name_of=str, flight=flight)
+    node: Any = SimpleNamespace(
+        raft=pair.group[1],
+        load=SimpleNamespace(lags=Lags(pair.group[1], 0)),
+        stopped=stopped,
+        name_of=str,
+        flight=flight,
+    )
     settings = ClusterSettings(voters=2)
     keeper = VoterKeeper(node, pair, settings=lambda: settings, connected=pair.connected, zones=dict, look_s=0.001)
     running = asyncio.create_task(keeper.run())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.node.health.lags import Lags
 from raftkv.node.membership.spares import SETTLE_S
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
@@ -20,7 +21,13 @@ def test_a_restarted_leader_does_not_undo_a_replacement_that_it_finds_in_its_log
 
     settings = ClusterSettings(voters=3, replace_after_ms=10_000)
     watch = VoterWatch(
-        group[1], settings=lambda: settings, connected=lambda: {2, 3}, zones=dict, now_s=100.0, step_s=60.0
+        group[1],
+        settings=lambda: settings,
+        connected=lambda: {2, 3},
+        zones=dict,
+        lags=Lags(group[1], 0).measured,
+        now_s=100.0,
+        step_s=60.0,
     )
     watch.look(112.0)
 
@@ -39,7 +46,13 @@ class Watched:
         self.group, self.now_s = group.elect(1), 0.0
         settings = ClusterSettings(voters=wanted)
         self.watch = VoterWatch(
-            group[1], settings=lambda: settings, connected=lambda: group.up, zones=dict, now_s=0.0, step_s=STEP_S
+            group[1],
+            settings=lambda: settings,
+            connected=lambda: group.up,
+            zones=dict,
+            lags=Lags(group[1], 0).measured,
+            now_s=0.0,
+            step_s=STEP_S,
         )
 
     def promoted_after(self, seconds: float) -> frozenset[int]:

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from raftkv.diagnosis.drill_result import KEY, DrillResult
+from raftkv.node.health.lags import Lags
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server.metrics.names import OUR_HELP
 from raftkv.server.metrics.raftkv_metrics import failures_tolerated
@@ -40,7 +41,7 @@ def test_a_tie_breaker_counts_only_for_two_or_four_voters_and_without_a_later_te
 ) -> None:
     leader = cores(voters).elect(1)[1]
 
-    assert failures_tolerated(leader.status(), TieBreakerRecord(record_term)) == expected
+    assert failures_tolerated(leader.status(), Lags(leader, 0).measured(), TieBreakerRecord(record_term)) == expected
 
 
 def test_every_put_counts_in_the_latency_histogram(ours: Http) -> None:

@@ -94,9 +94,9 @@ function showMember(row, member, withDrills) {
   meter.title = isSilent ? "" : `of a quota of ${bytes(member.quota_bytes)}`;
   say(disk, isSilent ? "–" : bytes(member.disk_free_bytes));
   say(watches, isSilent ? "–" : count(member.watches) + (member.watches_behind ? ` (${count(member.watches_behind)} behind)` : ""));
-  const reasons = [...(member.reasons ?? []), ...(member.slows_writes ? [`slows writes: ${milliseconds(member.backlog_ms)} to apply`] : [])];
+  const reasons = member.symptoms ?? member.reasons ?? []; // The page might have moved to a member of an older release.
   say(health, member.trouble ?? (reasons.join("; ") || (member.health === "well" ? "healthy" : member.health)));
-  health.classList.toggle("bad", isSilent || member.health !== "well");
+  health.classList.toggle("bad", isSilent || member.health !== "well" || reasons.length > 0);
   drills.hidden = !withDrills;
   for (const button of drills.querySelectorAll("button")) button.disabled = isSilent || !member.takes_drills;
 }

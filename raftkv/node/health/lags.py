@@ -1,0 +1,89 @@
+"""Measures by how many seconds each member is behind, for `raftkv.raft.lag`.
+
+    committed ──── the leader measures ────► stored by the member ──── the member reports ────► applied
+
+Each part is the age of the oldest committed entry that has not passed it, by the clock of one host.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from operator import itemgetter
+from typing import Final
+
+from raftkv.raft import Raft, RoleName
+from raftkv.raft.lag import LAG_MAX_S, Lag
+from raftkv.raft.progress import ProgressState
+from raftkv.raft.types import NodeId
+from raftkv.transport.events import PeerConnected, PeerEvent, PeerLoad, RoundTripMeasured
+
+STEP_S: Final = 0.1
+"""Resolution of the times. A shorter wait to be applied counts as none, so that a healthy member reports nothing."""
+SAMPLES_MAX: Final = 1024
+"""At this number of samples, every second one of the older half is dropped."""
+
+
+class Lags:
+    """Records when entries were committed. Call `tick` at every tick, with the time of a monotonic clock.
+
+    Attributes:
+        applying_s: for how long committed entries wait to be applied on this node.
+    """
+
+    def __init__(self, raft: Raft, now_s: float) -> None:
+        self._raft = raft
+        self._now_s = now_s
+        self._commits = [(raft.commit_index, now_s)]
+        self._peers_applying_s: dict[NodeId, float] = {}
+        self._round_trips_s: dict[NodeId, float] = {}
+        self.applying_s = 0.0
+
+    def tick(self, now_s: float, *, backlog_s: float) -> None:
+        """`backlog_s` is the pacer's estimate. It shows a long wait early, when many entries arrive at once."""
+        self._now_s, commits = now_s, self._commits
+        if self._raft.commit_index > commits[-1][0] and now_s - commits[-1][1] >= STEP_S:
+            commits.append((self._raft.commit_index, now_s))
+            if len(commits) >= SAMPLES_MAX:
+                del commits[1 : SAMPLES_MAX // 2 : 2]
+        waited_s = self._age_after(self._raft.applied_index)
+        self.applying_s = round(max(waited_s, backlog_s), 1) if waited_s > STEP_S else 0.0
+
+    def handle(self, event: PeerEvent) -> None:
+        match event:
+            case PeerLoad(node):
+                self._peers_applying_s[node] = event.applying_s
+            case RoundTripMeasured(node):
+                self._round_trips_s[node] = event.lasting_s
+            case PeerConnected(node):
+                self._peers_applying_s.pop(node, None)
+                self._round_trips_s.pop(node, None)
+
+    def measured(self) -> dict[NodeId, Lag]:
+        """Return the lag of every member, including this node; nothing unless it is the leader."""
+        status = self._raft.status()
+        if status.role is not RoleName.LEADER:
+            return {}
+        totals_s = {node: self._total_s(node, one.match_index) for node, one in status.followers.items()}
+        voters = [node for node, one in status.followers.items() if one.recent_active and not one.is_learner]
+        fastest_s = min([self.applying_s, *(totals_s[node] for node in voters)])
+        lags = {status.node_id: Lag(seconds=self.applying_s - fastest_s)}
+        for node, one in status.followers.items():
+            seconds = max(0.0, totals_s[node] - fastest_s)
+            # Entries from before this node's start might be much older than they seem.
+            is_known = one.match_index >= self._commits[0][0] or seconds > LAG_MAX_S
+            lags[node] = Lag(
+                entries=max(0, status.commit_index - one.match_index),
+                seconds=seconds if is_known and one.match_index else None,
+                needs_snapshot=one.state is ProgressState.SNAPSHOT,
+            )
+        return lags
+
+    def _total_s(self, node: NodeId, match_index: int) -> float:
+        storing_s = max(0.0, self._age_after(match_index) - self._round_trips_s.get(node, 0.0))
+        return storing_s + self._peers_applying_s.get(node, 0.0)
+
+    def _age_after(self, index: int) -> float:
+        """Return for how long the entry after `index` has been committed, at least."""
+        if index >= self._commits[-1][0]:
+            return 0.0
+        return self._now_s - self._commits[bisect_right(self._commits, index, key=itemgetter(0))][1]
