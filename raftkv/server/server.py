@@ -292,7 +292,13 @@ class Server:
             disk_free_bytes=config.watchdog_disk_free_bytes,
             recovery_s=config.watchdog_recovery_ms / 1000,
         )
-        return HealthMonitor(watchdogs, clock=time.monotonic, log_write_since=log_write_since, space=space)
+        return HealthMonitor(
+            watchdogs,
+            clock=time.monotonic,
+            log_write_since=log_write_since,
+            space=space,
+            processor_clock=time.process_time,
+        )
 
     async def _wait_for_former_members(self, until: float) -> None:
         """Wait until the time `until`, so that members of an earlier cluster can contact this node. If one does, the

@@ -3,6 +3,7 @@
     a log write takes too long ─────┐
     nothing is applied ─────────────┤
     the event loop is often late ───┼─► HealthJudge ─► Health (severity, reasons) ─► the core, and the other nodes
+    the process is mostly paused ───┤
     the disk is almost full ────────┘
 
 A leader can fail without dying: its process sends heartbeats, but its disk hangs. Every node therefore judges its own
@@ -23,6 +24,8 @@ from enum import IntEnum
 LAGS_WINDOW_S = 10.0
 LAGS_MIN = 3
 """The event loop is too slow if at least this many ticks within `LAGS_WINDOW_S` are late."""
+STARVED_STRAIN_MAX = 2.0
+"""A lack of processor time does not become worse by lasting, so a leader stays if its followers lack it, too."""
 
 
 class Severity(IntEnum):
@@ -30,7 +33,7 @@ class Severity(IntEnum):
 
     WELL = 0
     SLOW = 1
-    """The event loop is too slow."""
+    """The event loop is too slow, or the process gets too little processor time."""
     STUCK = 2
     """A log write takes too long, or the apply thread makes no progress."""
     FULL = 3
@@ -70,6 +73,8 @@ class HealthSample:
     """Time, in seconds, in which no entry was applied although entries were waiting."""
     loop_lag_s: float = 0.0
     """Delay of the last tick."""
+    starved_s: float = 0.0
+    """For how long the process has been paused most of the time."""
     disk_free_bytes: int | None = None
     """Free space on the disk; None if unknown."""
     space_look_s: float = 0.0
@@ -115,6 +120,7 @@ class HealthJudge:
         dogs, strains = self._watchdogs, self._strains
         write_s = max(signs.log_write_s, signs.space_look_s)
         stuck = max(_multiple(write_s, dogs.fsync_s), _multiple(signs.apply_wait_s, dogs.apply_s))
+        stuck = max(stuck, min(_multiple(signs.starved_s, LAGS_MIN * dogs.loop_s), STARVED_STRAIN_MAX))
         late = _multiple(signs.loop_lag_s, dogs.loop_s)
         self.strain = max(stuck, late)
         # A single pause of the process, however long, does not make a node unfit to lead.
@@ -136,6 +142,8 @@ class HealthJudge:
             found.append((Severity.STUCK, f"the disk has not responded for {write_s:.2f} s"))
         if 0 < dogs.apply_s < signs.apply_wait_s:
             found.append((Severity.STUCK, f"nothing was applied for {signs.apply_wait_s:.2f} s"))
+        if 0 < LAGS_MIN * dogs.loop_s < signs.starved_s:
+            found.append((Severity.SLOW, "the process is paused or gets no processor for most of the time"))
         if self._is_late(signs.loop_lag_s, now_s):
             found.append((Severity.SLOW, f"the event loop was stalled {len(self._late_ticks)} times"))
         return found

@@ -8,11 +8,16 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from raftkv.node.health.health import Health, HealthJudge, HealthSample, Severity, Watchdogs
+from raftkv.node.health.health import LAGS_MIN, Health, HealthJudge, HealthSample, Severity, Watchdogs
 from raftkv.raft import Raft
 
 LOOK_S = 1.0
 """Interval between checks of the free disk space."""
+PAUSE_MIN_S = 0.03
+"""Shorter waits for a processor are usual on a busy host."""
+STARVED_SHARE = 0.65
+STARVED_GAP_S = 0.3
+"""A process is *starved* while pauses take `STARVED_SHARE` of the time, and it never runs for `STARVED_GAP_S`."""
 
 
 def free_bytes(path: Path) -> int:
@@ -60,6 +65,52 @@ class DiskSpace:
             self._is_closed.wait(LOOK_S)
 
 
+class _Pauses:
+    """Finds the times in which the process did not run: a tick was late, although no processor time was used."""
+
+    def __init__(self, processor_clock: Callable[[], float]) -> None:
+        self._processor_clock = processor_clock
+        self._used_s = processor_clock()
+        self._began_at = self._ended_at = self._sum_s = 0.0
+        self.count = 0
+        """Number of pauses in the current series."""
+
+    @property
+    def starved_s(self) -> float:
+        return self._ended_at - self._began_at if self.count >= LAGS_MIN else 0.0
+
+    def look(self, now: float, lag_s: float) -> float:
+        """Return the length of the pause that has just ended, or 0."""
+        before_s, self._used_s = self._used_s, self._processor_clock()
+        paused_s = lag_s - (self._used_s - before_s)
+        if paused_s < PAUSE_MIN_S:
+            paused_s = 0.0
+        has_run = now - paused_s - self._ended_at > STARVED_GAP_S
+        if has_run or self._sum_s + paused_s < STARVED_SHARE * (now - self._began_at):
+            self.count = 0
+        if paused_s:
+            if not self.count:
+                self._began_at, self._sum_s = now - paused_s, 0.0
+            self.count, self._sum_s, self._ended_at = self.count + 1, self._sum_s + paused_s, now
+        return paused_s
+
+
+class _Age:
+    """The duration of an operation in progress, without the pauses of the process."""
+
+    def __init__(self) -> None:
+        self._since: float | None = None
+        self._paused_s = 0.0
+
+    def look(self, since: float | None, now: float, paused_s: float) -> float:
+        if since != self._since:
+            self._since, self._paused_s = since, 0.0
+        if since is None:
+            return 0.0
+        self._paused_s = min(self._paused_s + paused_s, now - since)
+        return now - since - self._paused_s
+
+
 class HealthMonitor:
     """Measures this node's health at every tick.
 
@@ -67,6 +118,10 @@ class HealthMonitor:
         clock: returns the time of a monotonic clock, in seconds. `log_write_since` and `space` must use the same clock.
         log_write_since: returns the start time of the log write in progress (`WalWriter.in_flight_since`).
         space: checks the free disk space, or None if the space is not checked.
+        processor_clock: returns the processor time of the process. Without it, no pause is detected.
+
+    Attributes:
+        signs: the last measurements.
     """
 
     def __init__(
@@ -76,8 +131,13 @@ class HealthMonitor:
         clock: Callable[[], float],
         log_write_since: Callable[[], float | None],
         space: DiskSpace | None = None,
+        processor_clock: Callable[[], float] | None = None,
     ) -> None:
         self.judge = HealthJudge(watchdogs)
+        self.signs = HealthSample()
+        self.is_on = bool(watchdogs.fsync_s or watchdogs.apply_s or watchdogs.loop_s)
+        self._pauses = _Pauses(processor_clock or clock)
+        self._write_age, self._apply_age, self._space_age = _Age(), _Age(), _Age()
         self._clock = clock
         self._log_write_since = log_write_since
         self._space = space
@@ -91,8 +151,10 @@ class HealthMonitor:
 
     @property
     def is_watching(self) -> bool:
-        """Whether the health must be checked at every tick: during a log write, and while the node is unhealthy."""
-        return self._log_write_since() is not None or self.health.severity is not Severity.WELL
+        """Whether the health must be checked at every tick: during a log write, after a pause, or if unhealthy."""
+        return (
+            self._log_write_since() is not None or self._pauses.count > 0 or self.health.severity is not Severity.WELL
+        )
 
     def look(self, raft: Raft, *, apply_queued_index: int, loop_lag_s: float) -> Health:
         """Measure and return this node's health.
@@ -106,16 +168,13 @@ class HealthMonitor:
         applied = raft.applied_index
         if applied >= apply_queued_index or applied != self._applied_index:
             self._applied_index, self._applied_at = applied, now
-        space = self._space
-        signs = HealthSample(
-            log_write_s=_age(self._log_write_since(), now),
-            apply_wait_s=now - self._applied_at,
+        space, paused_s = self._space, self._pauses.look(now, loop_lag_s)
+        signs = self.signs = HealthSample(
+            log_write_s=self._write_age.look(self._log_write_since(), now, paused_s),
+            apply_wait_s=self._apply_age.look(self._applied_at, now, paused_s),
+            starved_s=self._pauses.starved_s,
             loop_lag_s=loop_lag_s,
             disk_free_bytes=space.free_bytes if space else None,
-            space_look_s=_age(space.look_since(), now) if space else 0.0,
+            space_look_s=self._space_age.look(space.look_since(), now, paused_s) if space else 0.0,
         )
         return self.judge.observe(signs, now)
-
-
-def _age(since: float | None, now: float) -> float:
-    return 0.0 if since is None else max(0.0, now - since)

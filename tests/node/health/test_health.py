@@ -125,3 +125,33 @@ async def test_the_free_disk_space_is_measured(tmp_path: Path) -> None:
 
     assert space.free_bytes is not None
     assert space.free_bytes > 0
+
+
+def stalled(*, times: int, lag_s: float, is_computing: bool = False) -> HealthMonitor:
+    """Return a monitor whose event loop has stalled several times in a row, during one write to the log."""
+    now_s = 0.0
+    monitor = HealthMonitor(
+        Watchdogs(),
+        clock=lambda: now_s,
+        log_write_since=lambda: None if is_computing else 0.0,
+        processor_clock=lambda: now_s * is_computing,
+    )
+    for _ in range(times):
+        now_s += lag_s + 0.01
+        monitor.look(new_raft(), apply_queued_index=0 if is_computing else 1, loop_lag_s=lag_s)
+    return monitor
+
+
+def test_a_pause_of_the_process_is_blamed_neither_on_the_disk_nor_on_the_apply_thread() -> None:
+    assert stalled(times=1, lag_s=5.0).health.severity is Severity.WELL
+
+
+def test_many_short_pauses_make_a_node_slow_but_its_own_work_does_not() -> None:
+    (reason,) = stalled(times=10, lag_s=0.09).health.reasons
+
+    assert "no processor" in reason
+    assert stalled(times=10, lag_s=0.09, is_computing=True).health.severity is Severity.WELL
+
+
+def test_a_hanging_disk_is_noticed_between_pauses() -> None:
+    assert stalled(times=40, lag_s=0.09).health.severity is Severity.STUCK

@@ -220,6 +220,7 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
         (watchdogs.DiskSpace, "start", look_at_space),
         (wal, "WalOptions", lambda: WalOptions(segment_bytes=256 << 10)),
         (time, "time", wall_s),
+        (time, "process_time", lambda: 0.0),
         (time, "time_ns", lambda: int(wall_s() * 1e9)),
         (os, "statvfs", statvfs),
     ]
