@@ -187,11 +187,13 @@ class PeerTransport:
 
     def send_load(self, load: PeerLoad) -> None:
         """Send this member's load to all connected peers, ahead of queued messages. Earlier releases ignore it."""
-        backlog_ms, strain_percent = (
-            min(round(value), 2**32 - 1) for value in (1000 * load.backlog_s, 100 * load.strain)
+        backlog_ms, strain_percent, applying_ms = (
+            min(round(value), 2**32 - 1) for value in (1000 * load.backlog_s, 100 * load.strain, 1000 * load.applying_s)
         )
         frame = peer_pb2.Frame(
-            load=peer_pb2.Load(backlog_ms=backlog_ms, strain_percent=strain_percent, member=load.member)
+            load=peer_pb2.Load(
+                backlog_ms=backlog_ms, strain_percent=strain_percent, member=load.member, applying_ms=applying_ms
+            )
         )
         for link in self._links.values():
             if link.stream is not None and link.claim is not None:
