@@ -5,6 +5,8 @@ first, and the next endpoint after a failure. raftkv and etcd get the same reque
 in one run. The outage of a round is the longest time between two acknowledgements while the fault lasts. Each round
 also looks for every acknowledged put, and for elections that the end of the fault causes. The load generator, the three
 nodes and the disk share this host, so compare only figures of the same run.
+
+`--lasting` measures faults of one member that last instead: see `benchmarks.minority`.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks import measure, plots
+from benchmarks import measure, minority, plots
 from benchmarks.failover_client import EtcdClient, NewKeys
 from benchmarks.failover_faults import FAULTS, Fault
 from benchmarks.failover_load import BackgroundLoad, full_rate
@@ -246,7 +248,7 @@ def possible(faults: Sequence[str]) -> list[str]:
     """Return the faults that this host can inject, and print the names of all other faults."""
     found = []
     for name in faults:
-        missing = FAULTS[name].lacks()
+        missing = FAULTS[name].lacks() if name in FAULTS else minority.lacks(name)
         if missing is None:
             found.append(name)
         else:
@@ -273,13 +275,37 @@ def possible(faults: Sequence[str]) -> list[str]:
     type=click.Choice(["idle", "half"]),
     help="Background load; you can repeat this flag.  [default: both]",
 )
-def main(systems: list[str], faults: tuple[str, ...], rounds: int, loads: tuple[str, ...]) -> Result:
+@option(
+    "--lasting",
+    multiple=True,
+    type=click.Choice(["all", *minority.NAMES]),
+    help="Measure this lasting fault of one member instead, at a quarter of the full rate; you can repeat this flag. "
+    "Only far-voter has several rounds. Needs root.",
+)
+@option("--at", "role", type=click.Choice(minority.ROLES), help="The member with the lasting fault.  [default: both]")
+def main(
+    systems: list[str],
+    faults: tuple[str, ...],
+    rounds: int,
+    loads: tuple[str, ...],
+    lasting: tuple[str, ...],
+    role: str | None,
+) -> Result:
     """Measure the longest time without an acknowledged write, for each fault of the leader.
 
     \b
     python -m benchmarks.failover --fault kill --fault sigstop --load idle
     python -m benchmarks.failover --against etcd --rounds 20
+    python -m benchmarks.failover --against etcd --lasting all
+    python -m benchmarks.failover --lasting narrow-link --at leader
     """  # noqa: D301 - click reads the \b
+    if (faults or loads) if lasting else role:
+        raise click.UsageError("use either --lasting and --at, or --fault and --load")
+    if lasting:
+        if not (names := possible(minority.NAMES if "all" in lasting else lasting)):
+            raise click.ClickException("this host can inject none of these faults")
+        rows = minority.measure_all(systems, names, [role] if role else minority.ROLES, rounds)
+        return Result({"lasting": rows}, minority.table(rows))
     names = possible(faults or list(FAULTS))
     found: list[Round] = []
     setups: dict[tuple[bool, float], list[str]] = {}

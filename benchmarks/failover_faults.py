@@ -95,23 +95,33 @@ def cut_one_link(system: System, leader: str) -> Callable[[], None]:
 
 
 def stall_disk(system: System, leader: str) -> Callable[[], None]:
-    """Make every sync of the leader hang: strace stops the thread before the system call. The log also syncs with
-    pwrite64, because its file is open with O_DSYNC.
-    """
     pid = system.cluster.pid(leader)
     assert pid is not None, f"{leader} has no process"
+    end = delay_syncs(pid, STALL_S)
+
+    def heal() -> None:
+        end()
+        if system.cluster.pid(leader) is None:
+            system.cluster.start([leader])
+
+    return heal
+
+
+def delay_syncs(pid: int, delay_s: float) -> Callable[[], None]:
+    """Delay every sync of a process until the returned function is called: strace stops the thread before the system
+    call. The log also syncs with pwrite64, because its file is open with O_DSYNC.
+    """
     calls = "fsync,fdatasync,msync,sync_file_range,pwrite64"
-    delay = f"inject={calls}:delay_enter={STALL_S * 1_000_000}"
-    log = system.cluster.directory / "strace.log"
+    delay = f"inject={calls}:delay_enter={round(delay_s * 1_000_000)}"
     strace = subprocess.Popen(
-        ["strace", "-f", "-p", str(pid), "-o", str(log), "-e", f"trace={calls}", "-e", delay],
+        ["strace", "-f", "-p", str(pid), "-o", os.devnull, "-e", f"trace={calls}", "-e", delay],
         stderr=subprocess.PIPE,
         text=True,
     )
     assert strace.stderr is not None
     said = strace.stderr.readline()
     if "attached" not in said:
-        raise RuntimeError(f"strace cannot attach to {leader}: {said.strip()}")
+        raise RuntimeError(f"strace cannot attach to process {pid}: {said.strip()}")
     drain = threading.Thread(target=strace.stderr.read, daemon=True)
     drain.start()
 
@@ -121,8 +131,6 @@ def stall_disk(system: System, leader: str) -> Callable[[], None]:
         drain.join()
         assert strace.stderr is not None
         strace.stderr.close()
-        if system.cluster.pid(leader) is None:
-            system.cluster.start([leader])
 
     return heal
 
@@ -157,8 +165,8 @@ def _others(system: System, leader: str) -> list[str]:
     return [name for name in system.names if name != leader]
 
 
-def _lacks_strace() -> str | None:
-    return None if shutil.which("strace") else "strace"
+def lacks_program(*names: str) -> Callable[[], str | None]:
+    return lambda: next((name for name in names if shutil.which(name) is None), None)
 
 
 FAULTS: dict[str, Fault] = {
@@ -174,7 +182,7 @@ FAULTS: dict[str, Fault] = {
     "one-link": Fault(title="cut from one of two followers", make=cut_one_link),
     "kill-far": Fault(title="kill -9, members 30 ms apart", make=kill, round_trip_s=0.03),
     "sigstop-far": Fault(title="SIGSTOP, members 30 ms apart", make=pause, round_trip_s=0.03),
-    "disk-stall": Fault(title="every fsync hangs", make=stall_disk, lacks=_lacks_strace, hold_s=5.0),
+    "disk-stall": Fault(title="every fsync hangs", make=stall_disk, lacks=lacks_program("strace"), hold_s=5.0),
     "disk-full": Fault(
         title="disk full", make=fill_disk, lacks=missing_for_disks, hold_s=8.0, value_bytes=32 * 1024, own_disks=True
     ),

@@ -25,6 +25,9 @@ class Host:
         """Return the command line that runs a program on this simulated host."""
         return ["nsenter", "--target", str(self.pid), "--net", *words]
 
+    def run(self, line: str) -> None:
+        subprocess.run(self.command(*line.split()), check=True)
+
 
 @contextmanager
 def hosts(count: int) -> Iterator[Sequence[Host]]:
@@ -33,14 +36,14 @@ def hosts(count: int) -> Iterator[Sequence[Host]]:
         switch, *others = (namespace(stack) for _ in range(count + 1))
         found = [Host(f"10.0.0.{number}", pid) for number, pid in enumerate(others, start=1)]
         inside = Host("", switch)
-        _ip(inside, "link add bridge type bridge")
-        _ip(inside, "link set bridge up")
+        inside.run("ip link add bridge type bridge")
+        inside.run("ip link set bridge up")
         for number, host in enumerate(found, start=1):
-            _ip(inside, f"link add port{number} type veth peer name eth0 netns {host.pid}")
-            _ip(inside, f"link set port{number} master bridge up")
-            _ip(host, f"address add {host.address}/24 dev eth0")
-            _ip(host, "link set lo up")
-            _ip(host, "link set eth0 up")
+            inside.run(f"ip link add port{number} type veth peer name eth0 netns {host.pid}")
+            inside.run(f"ip link set port{number} master bridge up")
+            host.run(f"ip address add {host.address}/24 dev eth0")
+            host.run("ip link set lo up")
+            host.run("ip link set eth0 up")
         yield found
 
 
@@ -52,7 +55,3 @@ def namespace(stack: ExitStack) -> int:
     link = Path(f"/proc/{holder.pid}/ns/net")
     wait_for(lambda: os.readlink(link) != ours, "a network namespace")
     return holder.pid
-
-
-def _ip(host: Host, arguments: str) -> None:
-    subprocess.run(host.command("ip", *arguments.split()), check=True)

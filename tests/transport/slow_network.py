@@ -46,6 +46,17 @@ def distant_hosts(count: int, link: Link) -> Iterator[Sequence[Host]]:
     """Hosts with the addresses 10.0.0.1, 10.0.0.2, …, which reach only each other."""
     with ExitStack() as stack:
         hosts = [Host(f"10.0.0.{number}", namespace(stack)) for number in range(1, count + 1)]
+        stack.enter_context(wide_area_devices(hosts, link))
+        for host in hosts:
+            host.run(f"ip address add {host.address}/24 dev wan")
+            host.run("ip link set lo up")
+        yield hosts
+
+
+@contextmanager
+def wide_area_devices(hosts: Sequence[Host], link: Link) -> Iterator[None]:
+    """Give each host the device `wan`, which leads to the other hosts."""
+    with ExitStack() as stack:
         arguments = [*map(str, astuple(link)), *(str(host.pid) for host in hosts)]
         command = [*URGENT, "unshare", "--net", sys.executable, "-m", __name__, *arguments]
         network = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
@@ -53,9 +64,8 @@ def distant_hosts(count: int, link: Link) -> Iterator[Sequence[Host]]:
         assert network.stdout is not None
         assert network.stdout.readline() == "ready\n"
         for host in hosts:
-            script = f"address add {host.address}/24 dev wan\nlink set wan txqueuelen 10000 up\nlink set lo up\n"
-            subprocess.run(host.command("ip", "-batch", "-"), input=script, text=True, check=True)
-        yield hosts
+            host.run("ip link set wan txqueuelen 10000 up")
+        yield
 
 
 def _device_in(pid: str) -> int:
