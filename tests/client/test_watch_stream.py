@@ -9,6 +9,8 @@ import pytest
 
 import raftkv
 from raftkv.client.watches import watch_stream, watch_task
+from raftkv.net.caller import Caller, Timeouts
+from raftkv.pb import paths
 from tests.client.fakes import FakeStore
 from tests.client.limited_streams import limited
 from tests.support import WAIT_S, eventually
@@ -139,18 +141,18 @@ async def test_a_watch_that_is_replayed_does_not_hold_up_a_quiet_one(node: str) 
     async with raftkv.aio.connect(node, timeout=WAIT_S) as kv, kv.watch("quiet") as quiet:
         first = (await kv.put("long", "0")).revision
         await asyncio.gather(*(kv.put("long", str(number) + " " * 1_500) for number in range(1, 5_000)))
-        for attempt in range(5):  # On a busy host, the put might take as long as the whole replay.
-            async with kv.watch("long", revision=first) as replayed:
-                before = await values(replayed, 1)
-                await kv.put("quiet", str(attempt))
-                assert await values(quiet, 1) == [attempt]
-                before += [int(event.text) for batch in replayed.buffered() for event in batch]
-                rest = await values(replayed, 5_000 - len(before))
-            assert sorted(before + rest) == list(range(5_000))
-            if rest:
-                break
-        else:
-            pytest.fail("the quiet watch waited for the whole replay")
+        async with kv.watch("long", revision=first) as replayed:
+            before = await values(replayed, 1)
+            with Caller([node], Timeouts(call_s=WAIT_S, dial_s=WAIT_S)) as caller:
+                # These calls block the event loop, so flow control holds the replay back until the put is applied.
+                caller.call(paths.PUT, key=b"quiet", value=b"1")
+                caller.call(paths.RANGE, key=b"quiet")
+            assert await values(quiet, 1) == [1]
+            before += [int(event.text) for batch in replayed.buffered() for event in batch]
+            rest = await values(replayed, 5_000 - len(before))
+
+    assert sorted(before + rest) == list(range(5_000))
+    assert rest, "the quiet watch waited for the whole replay"
 
 
 async def test_a_new_watch_gets_a_new_login_and_the_others_keep_their_stream(store: FakeStore) -> None:
