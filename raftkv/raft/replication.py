@@ -77,7 +77,7 @@ class Replication:
         return progress.acked_round if progress else 0
 
     def is_caught_up(self, state: State, node: NodeId) -> bool:
-        """Whether a learner may vote: it has nine tenths of the log, and receives the rest without interruption."""
+        """Whether a learner has nine tenths of the log, and receives the rest. The node demands more; see `lag`."""
         progress = self._progress.get(node)
         return (
             progress is not None

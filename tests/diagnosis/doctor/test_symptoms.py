@@ -1,0 +1,60 @@
+"""The doctor and `raftkv top` name a sick member, and the cause."""
+
+from __future__ import annotations
+
+import pytest
+from rich.console import Console
+
+from raftkv.cli.diagnosis.top_view import Screen
+from raftkv.diagnosis.doctor.summary import examine, summary
+from raftkv.pb.report_pb2 import NodeReport
+from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, mentions
+
+
+@pytest.mark.parametrize(
+    ("own", "cause"),
+    [
+        ({"pacing": {"applying": 35}}, "has not applied"),
+        ({"pacing": {"applying": 0}}, "network"),
+        ({"severity": "stuck", "reasons": ["the disk has not responded for 35.00 s"]}, "the disk has not responded"),
+    ],
+)
+def test_the_doctor_and_top_name_the_cause_of_a_lag(own, cause):
+    reports, screen, console = healthy(), Screen(), Console(width=300, record=True)
+    reports["n1"].lags.update({1: 0, 2: 0, 3: 35})
+    reports["n3"].MergeFrom(NodeReport(**own))
+
+    screen.add(cluster_of(reports))
+    console.print(screen.draw())
+
+    (lag,) = [one.what for one in examine(cluster_of(reports)) if one.check == "lag"]
+    assert mentions(lag, "n3", "35", "behind", cause)
+    rows = [line for line in console.export_text().splitlines() if " follower " in line]
+    assert [("healthy" in row, cause in row) for row in rows] == [(True, False), (False, True)]
+
+
+def test_two_followers_with_a_backlog_leave_a_quorum_but_no_redundancy():
+    reports = healthy()
+    reports["n1"].lags.update({1: 0, 2: 5, 3: 5})
+
+    found = summary(cluster_of(reports))
+
+    assert (found["has_quorum"], found["spare"], found["findings"][0]["level"]) == (True, 0, "critical")
+
+
+def test_the_backlog_of_a_member_of_an_older_release_is_a_symptom():
+    reports = healthy()
+    reports["n3"].pacing.backlog = 35
+
+    assert [bool(one["symptoms"]) for one in summary(cluster_of(reports))["members"]] == [False, False, True]
+
+
+@pytest.mark.parametrize(("error_s", "word"), [(7200, "ahead"), (-7200, "behind")])
+def test_only_the_clock_that_differs_from_the_majority_is_blamed(error_s, word):
+    reports = healthy()
+    reports["n1"].clock = NOW + error_s
+
+    found = summary(cluster_of(reports))
+
+    assert [[text.split()[-1] for text in one["symptoms"]] for one in found["members"]] == [[word], [], []]
+    assert "the clock of n1," in found["findings"][0]["mend"]
