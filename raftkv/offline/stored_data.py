@@ -13,7 +13,8 @@ from raftkv.errors import CorruptionError, DataLostError, StorageError
 from raftkv.lineage import Claim, Lineage, Term, is_write
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import EntryKind
-from raftkv.state.machine import StateMachine
+from raftkv.state.machine import MemberTable, StateMachine
+from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.restoring import copy_state
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity, PeerRecords
@@ -77,6 +78,8 @@ def read_stored_data(data_dir: Path) -> StoredData:
     commit_index = max(applied_index, log.base.index, min(log.hard_state.commit_index, log.last_index))
     committed = [entry for entry in log.entries if applied_index < entry.index <= commit_index]
     lineage = lineage.after_gap(applied_index, log.base.index, log.base.term).after(committed)
+    if has_state:
+        found.members = list(after_entries(MemberTable(tuple(found.members), frozenset()), committed).members)
     writes = [entry.index for entry in committed if entry.kind is EntryKind.COMMANDS]
     is_complete = has_state and applied_index >= log.base.index
     found.last_term = max(log.last_term, lineage.term_at(commit_index).number)

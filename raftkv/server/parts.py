@@ -11,6 +11,7 @@ from raftkv.node import Node
 from raftkv.node.health.watchdogs import DiskSpace
 from raftkv.node.membership.members import Members
 from raftkv.node.membership.voter_keeper import VoterKeeper
+from raftkv.pb import store_pb2
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.capacity import Capacity
@@ -30,11 +31,15 @@ class Start:
         is_new: whether this process has created the data directory.
         data_lost: why this member returns as a new member; empty if it does not.
         former_members_s: time to wait for a call from a member of an earlier cluster, before clients are served.
+        listened_urls: the member's peer URLs that lead to this node.
+        tie_breaker: the cluster's latest record, which might be named only in the log.
     """
 
     is_new: bool
     data_lost: str
     former_members_s: float
+    listened_urls: tuple[str, ...]
+    tie_breaker: store_pb2.TieBreaker | None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,6 +47,7 @@ class Parts:
     """What `Server` has opened before it serves clients. `drill` is None without `--enable-drills`."""
 
     config: ServerConfig
+    start: Start
     directory: PinnedDirectory
     snapshot_dir: Path
     space: DiskSpace

@@ -60,6 +60,7 @@ from raftkv.server.services.all_services import AllServices
 from raftkv.server.sources import MakeAnswers, Sources
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.machine import Bootstrap, MemberTable, StateMachine
+from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
@@ -118,10 +119,15 @@ class Server:
         self._directory = PinnedDirectory(data_dir.path)
         data_dir.files = PinnedFiles(self._directory)
 
-    def load(self, bootstrap: Bootstrap | None) -> MemberTable:
-        """Read the state and the log, and return the member table. `bootstrap` is the first state of a new member."""
-        self._raft = self._open_state(self._data_dir, bootstrap)
-        return self._machine.records.table
+    def load(self, bootstrap: Bootstrap | None) -> tuple[MemberTable, MemberTable]:
+        """Read the state and the log. `bootstrap` is the first state of a new member.
+
+        Returns the applied member table, and the one after the whole log. They can differ after a crash.
+        """
+        raft = self._raft = self._open_state(self._data_dir, bootstrap)
+        applied = self._machine.records.table
+        unapplied = map(raft.entry, range(self._machine.applied_index + 1, raft.last_index + 1))
+        return applied, after_entries(applied, unapplied)
 
     async def close(self) -> None:
         """Close all that is open, after a start has failed."""
@@ -138,7 +144,7 @@ class Server:
         for listener in self._listeners:
             self._opened.push_async_callback(listener.close, 0.0)
             listener.bind()
-        if not config.force_new_cluster and must_wait(self.node, self._tie_breaker.port()):
+        if not config.force_new_cluster and must_wait(raft, start.tie_breaker):
             parts.guard.hold(STARTING)
         await self._transport.listen(config.listen_peer_urls)
         serve_at = asyncio.get_running_loop().time() + start.former_members_s
@@ -220,7 +226,7 @@ class Server:
             snapshot_dir=snapshot_dir,
             dial_overrides=dial_overrides(config),
             report=from_peers(self._drill, reports_to(self.node.inbox, data_dir.path)),
-            own_hello=_own_hello(data_dir, config),
+            own_hello=_own_hello(data_dir, config, start),
             identities=guard,
             histories=guard,
             roster=lambda: roster_of(self.node),
@@ -252,6 +258,7 @@ class Server:
             zones=lambda: {node_id: config.zone, **self._transport.zones()},
         )
         return Parts(
+            start=start,
             config=config,
             directory=self._directory,
             snapshot_dir=snapshot_dir,
@@ -464,7 +471,7 @@ class Server:
         return [clients, *others]
 
 
-def _own_hello(data_dir: DataDir, config: ServerConfig) -> peer_pb2.Hello:
+def _own_hello(data_dir: DataDir, config: ServerConfig, start: Start) -> peer_pb2.Hello:
     mark = data_dir.mark
     return peer_pb2.Hello(
         data_id=mark.data_id,
@@ -473,7 +480,7 @@ def _own_hello(data_dir: DataDir, config: ServerConfig) -> peer_pb2.Hello:
         earlier_run_ids=data_dir.earlier_run_ids,
         json_urls=config.json_urls,
         zone=config.zone,
-        place=peer_pb2.Place(peer_urls=config.listen_peer_urls),
+        place=peer_pb2.Place(peer_urls=start.listened_urls),
     )
 
 

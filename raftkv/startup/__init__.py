@@ -14,6 +14,7 @@
 | `promotion.py` | how such a new member gets its vote |
 | `force_new_cluster.py` | `--force-new-cluster` |
 | `free_ports.py`, `reachable.py` | the addresses of this node |
+| `own_address.py` | whether this node is a clone of a running member |
 | `systemd.py` | notifications for systemd |
 
 Not implemented: a second rebuild in one process. The node then ends, and its supervisor starts it again.

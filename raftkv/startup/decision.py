@@ -16,6 +16,7 @@ from raftkv.storage import Identity
 
 JOIN_WAIT_S: Final = 10.0
 """Maximum time for a joining node to find a member whose member table already contains the new node."""
+MOVED: Final = "; if a member has moved, correct its address with raftkv member update"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,7 +124,7 @@ def _with_existing_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.
     if roster is not None:
         return Refuse(ConfigError(_not_expected(config)))
     missing = "; ".join(map(str, facts.answers))
-    return Refuse(PeerError(f"cannot join: no member of the cluster answers: {missing}"))
+    return Refuse(PeerError(f"cannot join: no member of the cluster answers: {missing}{MOVED}"))
 
 
 def _with_new_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster | None) -> Step:

@@ -3,6 +3,7 @@
 The survivor begins a new term, as if a quorum had elected it, and appends entries that remove all other members. All
 older entries in its log count as committed. It then starts as usual, and new members can join. The cluster keeps its
 ID, its sessions and its leases. A removed member that starts again is told of its removal, and stops.
+If the removed members still serve as a cluster, `raftkv.lineage.outlasts` decides which side stops.
 
 The new term has a mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker's record. If
 another member has continued alone, it therefore stops when it finds the new term in the record.
@@ -15,11 +16,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Sequence
 from contextlib import closing
-from functools import reduce
+from dataclasses import replace
 
-from raftkv.config import ServerConfig
+from raftkv.config import DEFAULT_PEER_URL, ServerConfig
 from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import ConfigError, PeerError, Unavailable
 from raftkv.lineage import mark_data
@@ -33,7 +33,7 @@ from raftkv.server.membership import dial_overrides
 from raftkv.server.tie_breakers import Credentials, open_record
 from raftkv.startup.bootstrap import ask_members, dial_address_of
 from raftkv.state.machine import MemberTable, StateMachine
-from raftkv.state.machine.members import after_change
+from raftkv.state.machine.members import after_entries
 from raftkv.storage import DataDir, Wal
 from raftkv.storage.refusal import end_refusal
 from raftkv.transport.dialing import ClientContext
@@ -64,7 +64,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
     member = data_dir.identity.member_id
     wal, found = Wal.open(data_dir.wal_path)
     with closing(wal), closing(StateMachine.open(data_dir.state_path)) as machine:
-        table = _table_after(machine.records.table, unapplied_entries(machine, found.base, found.entries) or ())
+        table = after_entries(machine.records.table, unapplied_entries(machine, found.base, found.entries) or ())
         others = [one for one in table.members if member != one.ID]
         await _check_gone(others, config, tls)
         raft = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random())
@@ -99,9 +99,11 @@ async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: 
         await record.close()
 
 
-def _table_after(table: MemberTable, entries: Sequence[Entry]) -> MemberTable:
-    changes = (entry.data for entry in entries if entry.kind is EntryKind.MEMBERSHIP and entry.data)
-    return reduce(after_change, changes, table)
+def with_new_address(config: ServerConfig) -> ServerConfig:
+    """Return the settings with which the only member publishes the peer URLs of its flags, unless they are unset."""
+    if config.peer_urls == (DEFAULT_PEER_URL,):
+        return config
+    return replace(config, initial_advertise_peer_urls=config.peer_urls, publishes_peer_urls=True)
 
 
 async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: ClientContext | None) -> None:

@@ -36,7 +36,7 @@ def free_ports_chosen(config: ServerConfig) -> Iterator[ServerConfig]:
             if any(map(has_port_0, urls := getattr(config, name)))
         }
         if "listen_peer_urls" in chosen and not config.initial_advertise_peer_urls:
-            chosen["has_chosen_peer_port"] = True
+            chosen["publishes_peer_urls"] = True
         if sys.platform != "linux":  # Only Linux lets a server listen on a port that another socket has bound.
             held.close()
         yield replace(config, **chosen)
@@ -59,9 +59,9 @@ def _reserved_port(held: ExitStack) -> int:
 def with_known_peer_port(config: ServerConfig, table: MemberTable, node: NodeId) -> ServerConfig:
     """Return `config` with the peer URLs at which the other members expect this one, if its port was chosen."""
     member = table.member(node)
-    if not config.has_chosen_peer_port or member is None or len(table.members) == 1:
+    if not config.publishes_peer_urls or member is None or len(table.members) == 1:
         return config
     known = tuple(member.peerURLs)
     wildcard = next(filter(has_wildcard, config.listen_peer_urls), None)
     listened = tuple(dict.fromkeys(with_port(wildcard, port_of(url)) for url in known)) if wildcard else known
-    return replace(config, listen_peer_urls=listened, initial_advertise_peer_urls=known, has_chosen_peer_port=False)
+    return replace(config, listen_peer_urls=listened, initial_advertise_peer_urls=known, publishes_peer_urls=False)

@@ -13,8 +13,9 @@ from raftkv.server.membership import removed_error
 from raftkv.server.parts import Start
 from raftkv.startup.bootstrap import Origin, check_owner, correct_first_members, warn_of_other_members
 from raftkv.startup.earlier_cluster import former_members_s
-from raftkv.startup.force_new_cluster import force_new_cluster
+from raftkv.startup.force_new_cluster import force_new_cluster, with_new_address
 from raftkv.startup.free_ports import with_known_peer_port
+from raftkv.startup.own_address import listened_urls, refuse_clone
 from raftkv.storage import DataDir
 from raftkv.storage.refusal import recorded_refusal
 
@@ -52,17 +53,24 @@ async def _start(server: Server, origin: Origin, data_lost: str) -> None:
         raise refusal
     identity = data_dir.identity
     log.info("member %x of cluster %x", identity.member_id, identity.cluster_id)
-    table = server.load(bootstrap)
+    applied, table = server.load(bootstrap)
     check_owner(config, identity, table)
     warn_of_other_members(config, identity, table)
-    if identity.member_id in table.removed:
+    if identity.member_id in applied.removed:
         raise removed_error(data_dir.path, "its log says")
     config = with_known_peer_port(config, table, identity.member_id)
-    config = with_current_host(config, table.member(identity.member_id))
-    is_alone = len(table.members) == 1
+    own, is_alone = table.member(identity.member_id), len(table.members) == 1
+    listed = () if own is None else tuple(own.peerURLs)
+    listened = await listened_urls(config, (*listed, *config.peer_urls))
+    await refuse_clone(config, identity, table, listened, tls)
+    if config.force_new_cluster and is_alone and set(listed).isdisjoint(listened):
+        config = with_new_address(config)
+    config = with_current_host(config, own)
     start = Start(
         is_new=bootstrap is not None,
         data_lost=data_lost,
+        listened_urls=listened,
+        tie_breaker=table.tie_breaker,
         former_members_s=former_members_s(config, has_data=origin.bootstrap is None) if is_alone else 0.0,
     )
     await server.start(config, start)

@@ -50,6 +50,7 @@ from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.server.membership import dial_overrides
 from raftkv.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
+from raftkv.startup.own_address import runs_at
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.successors import current_member, rebuilding
 from raftkv.storage import DataDir
@@ -160,6 +161,8 @@ class _Replacement:
             else:
                 roster = max(heirs.values(), key=freshness)
                 member = self._member_in(roster)
+                if member is not None and await runs_at(member.peerURLs, roster.cluster_id, member.ID, self._tls):
+                    raise _with_advice(damage, STILL_RUNS, self._config.data_dir)
                 if member is not None and self._is_new(member):
                     return member, roster
                 reason = REMOVED if member is None else await self._replace(member, roster.cluster_id, heirs)

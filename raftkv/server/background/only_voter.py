@@ -17,6 +17,7 @@ from typing import Final
 from raftkv.errors import Unavailable
 from raftkv.node import Node
 from raftkv.node.tie_breaker import TieBreakerPort, TieBreakerRecord
+from raftkv.pb import store_pb2
 from raftkv.raft import Raft
 
 log = logging.getLogger("raftkv.server")
@@ -30,9 +31,10 @@ ASK_AGAIN_S: Final = 1.0
 ADVICE: Final = "start the other members. If they are lost for good, restart this member with --force-new-cluster"
 
 
-def must_wait(node: Node, port: TieBreakerPort | None) -> bool:
+def must_wait(raft: Raft, named: store_pb2.TieBreaker | None) -> bool:
     """Whether a node that starts must not campaign before `confirm_only_voter` has ended."""
-    return node.raft.membership.voters == {node.raft.node_id} and (port is not None or len(node.members) > 1)
+    has_record = named is not None and bool(named.address)
+    return raft.membership.voters == {raft.node_id} and (has_record or len(raft.membership.members) > 1)
 
 
 async def confirm_only_voter(
@@ -64,7 +66,7 @@ async def _ask_until_granted(node: Node, port: TieBreakerPort, hold: Callable[[s
             async with asyncio.timeout(CALL_S):
                 reason = await _ask(node.raft, port)
         except (Unavailable, TimeoutError) as error:
-            is_alone = len(node.members) == 1
+            is_alone = len(node.raft.membership.members) == 1
             reason = "" if is_alone else f"the tie-breaker record cannot be used: {str(error) or 'no answer in time'}"
         if not reason:
             return

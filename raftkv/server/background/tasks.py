@@ -33,7 +33,7 @@ PINNED_LOOK_S = 0.5
 async def publish_member(parts: Parts) -> None:
     """Write this member's name and URLs to the member table."""
     config = parts.config
-    if config.has_chosen_peer_port:
+    if config.publishes_peer_urls:
         await publish_peer_urls(parts.node, config.peer_urls)
     await publish(
         parts.node,
@@ -76,13 +76,13 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
 
 def _all_connected(parts: Parts) -> bool:
     """Whether the cluster has other members, and all of them have accepted this member's data."""
-    others = {member.ID for member in parts.node.members} - {parts.node.raft.node_id}
+    others = set(parts.node.raft.membership.members) - {parts.node.raft.node_id}
     return bool(others) and others <= connected_peers(parts.transport)
 
 
 async def _confirm_only_voter(parts: Parts) -> None:
-    port = parts.tie_breaker.port()
-    await confirm_only_voter(parts.node, port, all_connected=partial(_all_connected, parts), hold=parts.guard.hold)
+    with parts.tie_breaker.opened(parts.start.tie_breaker) as port:
+        await confirm_only_voter(parts.node, port, all_connected=partial(_all_connected, parts), hold=parts.guard.hold)
     parts.node.campaign_if_alone()
 
 

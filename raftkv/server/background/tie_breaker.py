@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from raftkv.errors import ConfigError, DataLostError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
@@ -68,13 +69,26 @@ class TieBreakerKeeper:
         named = self._table().tie_breaker
         if named is not self._named and named != self._named:
             self._close_record()
-            self._named = named
-            if named is not None and named.address:
-                try:
-                    self._record = self._open(named)
-                except ConfigError as error:
-                    log.error("the tie-breaker record cannot be used: %s", error)
+            self._named, self._record = named, self._try_open(named)
         return self._record
+
+    @contextmanager
+    def opened(self, named: store_pb2.TieBreaker | None) -> Iterator[TieBreakerPort | None]:
+        """Like `port`, for a record that the applied member table might not name yet."""
+        record = self._try_open(named)
+        try:
+            yield record
+        finally:
+            if record is not None:
+                self._close_later(record)
+
+    def _try_open(self, named: store_pb2.TieBreaker | None) -> Record | None:
+        if named is not None and named.address:
+            try:
+                return self._open(named)
+            except ConfigError as error:
+                log.error("the tie-breaker record cannot be used: %s", error)
+        return None
 
     async def run(self, node: Node, members: Members) -> None:
         """As the leader, create the record in `--tie-breaker` if the cluster never had one."""

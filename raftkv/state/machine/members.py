@@ -10,6 +10,7 @@ This module does not decide which members vote (`raftkv.raft`), or whether a mem
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from google.protobuf.message import DecodeError
@@ -26,7 +27,7 @@ from raftkv.errors import (
     RequestError,
 )
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.raft.types import Membership, NodeId
+from raftkv.raft.types import Entry, EntryKind, Membership, NodeId
 from raftkv.version import SELF_REPAIR, learners_max
 
 OLD_MEMBERS = "raftkv: a member runs a version that does not support it"
@@ -145,6 +146,20 @@ def after_change(table: MemberTable, data: bytes) -> MemberTable:
             return replace(table, tie_breaker=change.tie_breaker)
         case unknown:
             raise ValueError(f"unsupported kind of membership change: {unknown}")
+
+
+def after_entries(table: MemberTable, entries: Iterable[Entry]) -> MemberTable:
+    """Return the table that unapplied entries would lead to, for checks at the start. Permissions are not checked."""
+    for entry in entries:
+        if entry.kind is EntryKind.MEMBERSHIP and entry.data:
+            table = after_change(table, entry.data)
+        elif entry.kind is EntryKind.COMMANDS:
+            with suppress(DecodeError):  # Applying the entry reports this.
+                for command in store_pb2.CommandBatch.FromString(entry.data).commands:
+                    if command.HasField("member_update"):
+                        after = updated(table, command.member_update)
+                        table = after if isinstance(after, MemberTable) else table
+    return table
 
 
 def with_roles(table: MemberTable, membership: Membership) -> MemberTable:

@@ -22,7 +22,7 @@ from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server import Answers, server
 from raftkv.server.background import tasks, tie_breaker
 from raftkv.server.services import report
-from raftkv.startup import earlier_cluster, force_new_cluster, join, node_process, rebuilding
+from raftkv.startup import earlier_cluster, force_new_cluster, join, node_process, own_address, rebuilding
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from raftkv.transport import dialing, failure_detection, transport
@@ -143,6 +143,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         channel: {"is_ip_address": lambda _: True},
         Pace: {"_ping": _nothing},
         transport: {"DIAL_WAIT_MAX_S": 1.0},
+        own_address: {"resolved": lambda *_: asyncio.sleep(0, ())},
         join: {"bound_sockets": network.bound_sockets},
         node_process: {
             "answers_of": lambda _: Answers(clients=listener.NOTHING_BUT_GRPC, monitors=listener.NOTHING_BUT_GRPC)

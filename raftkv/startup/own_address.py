@@ -1,0 +1,76 @@
+"""Finds out whether a starting node runs at its member's address, or is a clone (`raftkv.transport.clones`).
+
+Peers refuse a clone, but that is not enough: a clone could still take over through the tie-breaker's record, ask for the
+replacement of its member, or connect to a peer of an earlier release.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from typing import Final
+
+from raftkv.config import ServerConfig
+from raftkv.errors import DataDirError
+from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback, port_of
+from raftkv.net.connecting import resolved
+from raftkv.startup.reachable import is_this_host
+from raftkv.state.machine import MemberTable
+from raftkv.storage import Identity
+from raftkv.transport.clones import ANOTHER_RUNS, ask_who_runs
+from raftkv.transport.dialing import ClientContext
+
+ANSWER_S: Final = 1.0
+"""Time for a name server, and for a node at the member's address. Behind NAT, this address might never answer."""
+ADVICE: Final = "to test a copy, use raftkv snapshot save --data-dir and raftkv snapshot restore"
+
+
+async def listened_urls(config: ServerConfig, urls: Iterable[str]) -> tuple[str, ...]:
+    """Return those of `urls` that lead to a peer port of this node, as far as this host can tell."""
+    return tuple(
+        [url for url in dict.fromkeys(urls) if url in config.listen_peer_urls or await _leads_here(config, url)]
+    )
+
+
+async def _leads_here(config: ServerConfig, url: str) -> bool:
+    listened = [one for one in config.listen_peer_urls if are_urls([one, url]) and port_of(one) == port_of(url)]
+    found: set[str] = set()
+    if listened:
+        with suppress(OSError, ValueError):
+            async with asyncio.timeout(ANSWER_S):
+                found = {str(one[-1][0]) for one in await resolved(host_of(url), port_of(url))}
+    # /etc/hosts often maps the name of a host to a loopback address, and does so on its clones, too.
+    hosts = {host for host in found if is_loopback(host_of(url)) or not is_loopback(host)}
+    return any(any(map(is_this_host, hosts)) if has_wildcard(one) else host_of(one) in hosts for one in listened)
+
+
+async def runs_at(urls: Iterable[str], cluster_id: int, member: int, tls: ClientContext | None) -> str:
+    """Return one of `urls` at which a node runs as `member`; empty if there is none. This node must not listen yet."""
+    for url in urls:
+        if are_urls([url]) and await ask_who_runs(dial_address(url), cluster_id, member, tls, ANSWER_S) is not None:
+            return url
+    return ""
+
+
+async def refuse_clone(
+    config: ServerConfig, identity: Identity, table: MemberTable, listened: Collection[str], tls: ClientContext | None
+) -> None:
+    """Raises DataDirError if this member runs elsewhere, unless this node would have no contact with its cluster.
+
+    The directory gets a mark, because a supervisor would restart the clone until the member is down for a moment.
+    """
+    own = table.member(identity.member_id)
+    is_apart = all(one.name in config.peer_dial for one in table.members if identity.member_id != one.ID)
+    if own is None or (is_apart and not (table.tie_breaker and table.tie_breaker.address)):
+        return
+    elsewhere = [url for url in own.peerURLs if url not in listened]
+    mark = config.data_dir / f".clone-of-{own.ID:x}"
+    if url := await runs_at(elsewhere, identity.cluster_id, own.ID, tls):
+        mark.touch()
+        raise DataDirError(f"{config.data_dir}: {ANOTHER_RUNS}, at {url}, so this data is a copy; {ADVICE}")
+    if mark.exists() and len(elsewhere) == len(own.peerURLs) and not config.force_new_cluster:
+        raise DataDirError(
+            f"{config.data_dir}: this data is a copy of a member that has run at {elsewhere[0]}; {ADVICE}. If this node "
+            f"replaces it, run raftkv member update, and remove {mark}"
+        )
