@@ -244,6 +244,11 @@ class MemberStartError(RaftkvError):
 class MemberRemovedError(RaftkvError):
     """This node was removed from its cluster. The removed node stops, and its data is no longer needed."""
 
+    def __init__(self, *args: object, is_final: bool = False) -> None:
+        super().__init__(*args)
+        self.is_final = is_final
+        """See `DataLostError`."""
+
 
 class PeerError(RaftkvError):
     """A peer belongs to another cluster, or has an unexpected member ID or protocol version."""

@@ -11,6 +11,8 @@ them decides by the same rules, in this order:
 A member that stops keeps its data. It tries to copy the data of the other cluster only if that cluster has all of the
 member's writes (`rebuilding`). A member stopped by rule 1 or 3 could serve again after a restart, so the stop is
 recorded in its data directory, and later starts refuse the data.
+
+One peer's word does not stop a member of a working cluster: see `removal` and `refused`.
 """
 
 from __future__ import annotations
@@ -22,11 +24,12 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
-from raftkv.lineage import TERMS_MAX, Claim, conflict, is_ahead, is_write
+from raftkv.lineage import TERMS_MAX, Claim, conflict, contains_writes, is_ahead, is_write, outlasts
 from raftkv.log_once import LogOnce
 from raftkv.node import Node
 from raftkv.node.events import Failed
 from raftkv.node.kept_log import read_entry
+from raftkv.node.membership.transfer import step_down
 from raftkv.pb import peer_pb2, report_pb2
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.quorum import has_quorum
@@ -34,6 +37,7 @@ from raftkv.raft.types import NodeId
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.storage import DataDir, DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, why_outdated
+from raftkv.transport.events import Removed
 from raftkv.wire import COUNTER_MAX
 
 log = logging.getLogger("raftkv.server")
@@ -41,9 +45,10 @@ log = logging.getLogger("raftkv.server")
 ANNOUNCE_S: Final = 1.0
 FOUNDER_LOOK_S: Final = 0.05
 SERVING_S: Final = 3.0
-"""Time for which a node does not campaign after an unconnected peer has answered that it has a leader."""
+"""Time for which a node that never had a leader does not campaign after an unconnected peer has reported one."""
 RECENT_TERMS: Final = 16
 """Number of terms in a claim sent to a connected peer. The handshake has already compared the whole lineages."""
+STILL_SERVE: Final = "the members that it has removed still serve; start it without --force-new-cluster"
 LOST_DATA: Final = "it has lost its data: this member has run before, in a cluster with others"
 
 
@@ -81,6 +86,8 @@ class LineageGuard:
         """Peers that have a leader but do not connect to this node, each with the time until which this node does not
         campaign. This node might be a clone of the member to which they are connected.
         """
+        self._refused_by: dict[NodeId, str] = {}
+        """Peers that refuse this member's data, with their reasons."""
         self._refusals: dict[NodeId, report_pb2.Refusal] = {}
         self._diverged: set[NodeId] = set()
         """Peers whose own responses have confirmed that they have a different history."""
@@ -89,10 +96,13 @@ class LineageGuard:
 
     async def run(self, announce: Callable[[], None]) -> None:
         """Regularly send this member's claim to its peers."""
+        has_stepped_down = False
         while not self._node.stopped.done():
             await asyncio.sleep(ANNOUNCE_S)
             announce()
             self._require_log()
+            if self._refused_by and not has_stepped_down:  # The refusing peer might accept another leader.
+                has_stepped_down = await step_down(self._node, timeout_s=ANNOUNCE_S)
 
     async def record_founder(self) -> None:
         """Record the cluster's first term outside of the database, so that it is known after the database is damaged."""
@@ -188,6 +198,7 @@ class LineageGuard:
 
     def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
         self._refusals.pop(peer, None)
+        self._refused_by.pop(peer, None)
         self._diverged.discard(peer)
         self._serving_until.pop(peer, None)
         if claim is not None:
@@ -196,9 +207,34 @@ class LineageGuard:
         self._require_log()
 
     def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
-        if claim.is_serving:
+        if claim.is_serving and peer in self._refused_by:
+            self._stop(DataLostError(f"{self._data_dir.path}: {self._refused_by[peer]}", is_final=True))
+        elif claim.is_serving:
             self._serving_until[peer] = asyncio.get_running_loop().time() + SERVING_S
             self._require_log()
+
+    def refused(self, peer: NodeId, why: str) -> bool:
+        """If this run has had a leader, a quorum has accepted it, and the peer might have recorded a clone instead.
+
+        This member then stops only if the peer has a leader, too (`answered`). The cluster can then do without it.
+        """
+        if not self._node.leader_changes:
+            return True
+        self._refused_by[peer] = why
+        self._log_once(log, why, "a quorum has accepted this member; if that peer finds no leader, set its data aside")
+        return False
+
+    def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
+        """A report does not count if it is from a leftover member of another history, or if this cluster `outlasts` it."""
+        own, other, why = self._own(), Claim.of(claim), self.conflict(claim)
+        if outlasts(own, other):
+            if not why:
+                self._node.mark_term()  # A newly committed entry proves to the peer that this cluster has a quorum.
+            return None
+        if why and not other.is_serving:
+            return None
+        # Without a record, removed members could elect a leader while the peer restarts, and would then outlast it.
+        return Removed(source, is_final=other.voters == 1 and not contains_writes(own, other, needs_marks=False))
 
     def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
         self._refusals[peer] = report_pb2.Refusal(member=peer, reason=why, has_diverged=True)
@@ -219,9 +255,15 @@ class LineageGuard:
         own_urls = {url for one in node.members if raft.node_id == one.ID for url in one.peerURLs}
         listed = [one for one in table.members if not own_urls.isdisjoint(one.peerURLs)]
         urls = [url for one in table.members if one not in listed for url in one.peerURLs]
-        if not (urls and any(one.clientURLs for one in listed)) or any(one.ID in node.removed for one in table.members):
+        if not (urls and any(one.clientURLs for one in listed)):
             return
         own, other, is_alone = self._own(), Claim.of(roster.claim), len(node.members) == 1
+        if any(one.ID in node.removed for one in table.members):
+            is_split = roster.cluster_id == node.cluster_id and roster.sender in node.removed
+            if is_split and outlasts(other, own) and (why := self.conflict(roster.claim)):
+                text = f"{self._data_dir.path}: this member and {', '.join(urls)} have different histories: {why}"
+                self._stop(DivergedError(f"{text}; {STILL_SERVE}", peer_urls=urls, is_final=True))
+            return
         is_empty = self._is_new and not own.write_index
         if roster.cluster_id != node.cluster_id:  # The ID does not follow from the flags, for example after a restore.
             has_lost_data = is_empty and is_alone and table.has_had(raft.node_id)
@@ -255,7 +297,8 @@ class LineageGuard:
 
     def _require_log(self) -> None:
         known = [position for peer, position in self._committed.items() if peer not in self._node.removed]
-        is_held = self.held or max(self._serving_until.values(), default=0.0) > asyncio.get_running_loop().time()
+        is_left_out = max(self._serving_until.values(), default=0.0) > asyncio.get_running_loop().time()
+        is_held = self.held or (is_left_out and not self._node.leader_changes)
         self._node.require_log(*((COUNTER_MAX, COUNTER_MAX) if is_held else max(known, default=(0, 0))))
 
     def _own(self, terms_max: int = TERMS_MAX) -> Claim:

@@ -48,8 +48,10 @@ def dial_overrides(config: ServerConfig) -> dict[str, str]:
     return {**by_address, **config.peer_dial}
 
 
-def removed_error(data_dir: Path, who_says: str) -> MemberRemovedError:
-    return MemberRemovedError(f"{data_dir}: {who_says} that this member was removed from the cluster; {ADD_ANEW}")
+def removed_error(data_dir: Path, who_says: str, *, is_final: bool = False) -> MemberRemovedError:
+    return MemberRemovedError(
+        f"{data_dir}: {who_says} that this member was removed from the cluster; {ADD_ANEW}", is_final=is_final
+    )
 
 
 def reports_to(inbox: Inbox, data_dir: Path) -> Callable[[TransportEvent], None]:
@@ -67,8 +69,8 @@ def reports_to(inbox: Inbox, data_dir: Path) -> Callable[[TransportEvent], None]
                 inbox.post(Failed(DataLostError(f"{data_dir}: {why}", is_final=True)))
             case TooOld(why):
                 inbox.post(Failed(DataDirError(f"{data_dir}: {why}")))
-            case Removed(source):
-                inbox.post(Failed(removed_error(data_dir, f"{source} says")))
+            case Removed(source, is_final):
+                inbox.post(Failed(removed_error(data_dir, f"{source} says", is_final=is_final)))
             case TransportFailed(error):
                 inbox.post(Failed(error))
             case _:

@@ -22,7 +22,7 @@ from google.protobuf.message import Message
 
 from raftkv.config import ServerConfig
 from raftkv.disk import PinnedDirectory
-from raftkv.errors import ConfigError, DataLostError, Unavailable
+from raftkv.errors import ConfigError, DataLostError, MemberRemovedError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
@@ -330,7 +330,7 @@ class Server:
     async def _record_refusal(self, data_dir: DataDir) -> None:
         """If the node has stopped because its data must not be used again, record this for the next start."""
         error = self.node.stopped.exception() if self.node.stopped.done() else None
-        if isinstance(error, DataLostError) and error.is_final and not self._is_disk_hung:
+        if isinstance(error, DataLostError | MemberRemovedError) and error.is_final and not self._is_disk_hung:
             await asyncio.to_thread(record_refusal, data_dir, error)
 
     async def _lead(self, change: store_pb2.MemberChange, timeout_s: float) -> store_pb2.MemberTable:

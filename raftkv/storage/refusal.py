@@ -7,23 +7,28 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.disk import disk_errors, sync_directory
-from raftkv.errors import DataLostError, DivergedError
+from raftkv.errors import DataLostError, DivergedError, MemberRemovedError
 from raftkv.storage.data_dir import DataDir
 from raftkv.storage.files import replace_file
 
 REFUSAL_FILE: Final = "refused.json"
 
 
-def record_refusal(data_dir: DataDir, error: DataLostError) -> None:
+def record_refusal(data_dir: DataDir, error: DataLostError | MemberRemovedError) -> None:
     """Durably record the error that has stopped the member."""
-    fields = {"reason": str(error), "diverged": isinstance(error, DivergedError), "peer_urls": list(error.peer_urls)}
+    fields = {
+        "reason": str(error),
+        "diverged": isinstance(error, DivergedError),
+        "removed": isinstance(error, MemberRemovedError),
+        "peer_urls": list(error.peer_urls) if isinstance(error, DataLostError) else [],
+    }
     with disk_errors(data_dir.path / REFUSAL_FILE):
         replace_file(
             data_dir.files, data_dir.path, f".{REFUSAL_FILE}.tmp", REFUSAL_FILE, json.dumps(fields, indent=2).encode()
         )
 
 
-def recorded_refusal(data_dir: Path) -> DataLostError | None:
+def recorded_refusal(data_dir: Path) -> DataLostError | MemberRemovedError | None:
     """Return the recorded error; None if the data was never refused. A damaged record is still a refusal."""
     file = data_dir / REFUSAL_FILE
     with disk_errors(file):
@@ -33,6 +38,8 @@ def recorded_refusal(data_dir: Path) -> DataLostError | None:
     try:
         fields = json.loads(data)
         kind = DivergedError if fields["diverged"] else DataLostError
+        if fields.get("removed"):
+            return MemberRemovedError(str(fields["reason"]))
         return kind(str(fields["reason"]), peer_urls=[str(url) for url in fields["peer_urls"]])
     except (ValueError, KeyError, TypeError, RecursionError):
         return DivergedError(f"{data_dir}: this data was refused, and {REFUSAL_FILE} is damaged")

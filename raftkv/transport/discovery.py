@@ -30,8 +30,9 @@ from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import ClientContext
+from raftkv.transport.events import Removed
 from raftkv.transport.failure_detection import is_refused
-from raftkv.transport.handshake import Histories, counts_as_removal, other_cluster
+from raftkv.transport.handshake import Histories, other_cluster
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer, peer_rpc, remaining_s
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -127,7 +128,7 @@ class Discovery:
 
     Args:
         own: returns this node's member table, at its applied index.
-        on_removed: called with the name of a known member whose table says that this node was removed.
+        on_removed: called if the table of a known member shows that this node was removed.
         on_newer: called when the result of `newer_members` or `unverified_members` might have changed.
         on_call: called when another node of this cluster has sent its member table.
         histories: the table of a member with another history is not used.
@@ -140,7 +141,7 @@ class Discovery:
         node_id: NodeId,
         own: Callable[[], peer_pb2.Roster],
         links: Callable[[], Collection[PeerLink]],
-        on_removed: Callable[[str], None],
+        on_removed: Callable[[Removed], None],
         on_newer: Callable[[], None],
         on_call: Callable[[], None],
         histories: Histories,
@@ -265,8 +266,8 @@ class Discovery:
         """
         if roster.cluster_id != self._own().cluster_id:
             return
-        if self._node_id in roster.table.removed and counts_as_removal(self._histories, roster.claim):
-            self._on_removed(link.name)
+        if self._node_id in roster.table.removed and (removed := self._histories.removal(link.name, roster.claim)):
+            self._on_removed(removed)
         elif why := self._histories.conflict(roster.claim):
             # A removed member stops by itself, and a node with another ID is not this peer.
             if link.node not in self.removed and link.node not in roster.table.removed:

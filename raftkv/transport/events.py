@@ -97,6 +97,8 @@ class Removed:
     """A peer reports that this node was removed from the cluster."""
 
     source: str
+    is_final: bool = False
+    """Whether the removal must be recorded for later starts."""
 
 
 @immutable

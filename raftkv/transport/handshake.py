@@ -10,6 +10,7 @@ from typing import Protocol
 from raftkv.errors import PeerDataError, PeerDiverged, PeerError, PeerTooOld
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
+from raftkv.transport.events import Removed
 from raftkv.version import CLUSTER_VERSION
 
 PROTOCOL_VERSION = 1
@@ -63,6 +64,12 @@ class Histories(Protocol):
 
     def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
         """Report that a verified peer has another history."""
+
+    def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
+        """Judge the report of a verified peer that this member was removed. Returns the event if the report counts."""
+
+    def refused(self, peer: NodeId, why: str) -> bool:
+        """Report that a verified peer refuses this member's data. Returns whether this member must stop at once."""
 
     def missed(self, roster: peer_pb2.Roster) -> None:
         """Report the member table of an unverified caller, which might show that this member has lost data."""
@@ -145,7 +152,7 @@ class Handshake:
             PeerTooOld: the peer's program does not support the current cluster version.
         """
         needed, known = self._cluster_version(), version_known(hello)
-        if known < needed:
+        if known < needed and not self.histories.conflict(hello.claim):  # Another history has its own version.
             raise PeerTooOld(
                 f"the cluster is at version {needed}, but this member supports only version {known}: upgrade raftkv"
             )
@@ -178,12 +185,3 @@ def other_cluster(caller: int, receiver: int) -> str:
         f"cluster id {caller:x} of the caller differs from {receiver:x} of the receiver: they were created with "
         "different flags, or restored from different snapshots"
     )
-
-
-def counts_as_removal(histories: Histories, claim: peer_pb2.Claim) -> bool:
-    """Whether this member must stop when a peer with this claim reports that this member was removed.
-
-    The report of a peer with another history counts only if that peer knows a leader. A leftover member therefore
-    cannot stop a working cluster, but a cluster that was restarted with `--force-new-cluster` stops its former members.
-    """
-    return claim.is_serving or not histories.conflict(claim)

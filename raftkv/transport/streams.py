@@ -26,12 +26,11 @@ from raftkv.transport.events import (
     PeerLoad,
     PeerLost,
     Received,
-    Removed,
     TooOld,
     TransportEvent,
 )
 from raftkv.transport.failure_detection import has_died
-from raftkv.transport.handshake import PACED, Handshake, counts_as_removal, version_known
+from raftkv.transport.handshake import PACED, Handshake, version_known
 from raftkv.transport.link import PeerLink, Pieces
 from raftkv.transport.pace import Pace
 from raftkv.transport.packed import packed_in, unpack
@@ -343,10 +342,11 @@ class Streams:
             raise PeerDiverged(frame.diverged)
         if frame.data_refused:
             why = f"{link.name} refuses this member: {frame.data_refused}"
-            self._report(TooOld(why) if frame.too_old else DataRefused(why))
+            if frame.too_old or self._histories.refused(link.node, why):
+                self._report(TooOld(why) if frame.too_old else DataRefused(why))
             raise PeerError(frame.data_refused)
-        if counts_as_removal(self._histories, frame.claim):
-            self._report(Removed(link.name))
+        if (removed := self._histories.removal(link.name, frame.claim)) is not None:
+            self._report(removed)
         raise PeerError("this member was removed from the cluster")
 
     def _report_loss(self, link: PeerLink, reason: str, round_trip_s: float) -> None:

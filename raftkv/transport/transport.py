@@ -28,7 +28,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import DIAL_WAIT_S, PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
-from raftkv.transport.events import PeerLoad, Removed, SnapshotReceived, TransportEvent, TransportFailed
+from raftkv.transport.events import PeerLoad, SnapshotReceived, TransportEvent, TransportFailed
 from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
 from raftkv.transport.link import PeerAddress, PeerLink, PeerTraffic
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -106,7 +106,7 @@ class PeerTransport:
             node_id=node_id,
             own=roster or (lambda: peer_pb2.Roster(cluster_id=cluster_id)),
             links=self._links.values,
-            on_removed=lambda source: report(Removed(source)),
+            on_removed=report,
             on_newer=lambda: self.set_peers(self._members),
             on_call=lambda: self._streams.redial_now(),
             histories=histories,

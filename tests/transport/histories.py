@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftkv.pb import peer_pb2
+from raftkv.transport.events import Removed
 
 
 class OneHistory:
@@ -42,6 +43,12 @@ class OneHistory:
 
     def diverged(self, peer: int, claim: peer_pb2.Claim, why: str) -> None:
         self.has_diverged.append(peer)
+
+    def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
+        return Removed(source)
+
+    def refused(self, peer: int, why: str) -> bool:
+        return True
 
     def missed(self, roster: peer_pb2.Roster) -> None:
         self.callers.append(roster)

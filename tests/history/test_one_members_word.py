@@ -1,0 +1,121 @@
+"""What a single member reports does not stop a working majority, unless it proves that the majority is outdated."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from raftkv.server.lineage_guard import STILL_SERVE
+from raftkv.storage import PeerRecords
+from tests.history.scripts import by_id, simulate, until
+from tests.sim.tier_three.cluster import Layout
+from tests.sim.tier_three.episodes import write
+from tests.sim.tier_two.loop import PROCESS
+
+pytestmark = pytest.mark.long
+
+
+async def split(cluster, single, *writers) -> None:
+    """Use `--force-new-cluster` on a member while it is cut off."""
+    cluster.checks.may_lose = True
+    cluster.cut(single)
+    await single.stop()
+    single.start(force_new_cluster=True)
+    await asyncio.sleep(8)
+    for host in writers:
+        await write(cluster, host)
+    cluster.cut()
+    await asyncio.sleep(8)
+
+
+@pytest.mark.parametrize("position", [0, 2], ids=["it dials", "it is dialed"])
+@pytest.mark.parametrize("writers", [0, 1, 2], ids=["no writes", "the majority writes", "both write"])
+def test_a_working_majority_outlasts_a_member_that_was_forced_while_it_was_cut_off(position, writers):
+    async def script(cluster):
+        others = by_id(cluster)
+        single = others.pop(position)
+        await split(cluster, single, *(others[0], single)[:writers])
+        assert not any(host.ended for host in others)
+        await write(cluster, others[1])
+        if writers == 2:
+            assert (single.node, cluster.checks.rebuilds) == (None, 0)
+        else:
+            await cluster.heal("a start without the flag")
+
+    assert STILL_SERVE in simulate(script)
+
+
+def test_a_forced_member_stops_a_majority_that_lacks_its_writes_and_has_no_others():
+    async def script(cluster):
+        single, *others = cluster.hosts
+        await split(cluster, single, single)
+        assert single.node
+        assert not any(host.node for host in others)
+
+    simulate(script)
+
+
+def test_removed_members_do_not_serve_again_while_the_forced_member_is_down():
+    async def script(cluster):
+        single, *others = cluster.hosts
+        for host in cluster.hosts:
+            host.crash()
+        single.start(force_new_cluster=True)
+        await write(cluster, single)
+        for host in others:
+            host.start()
+        await asyncio.sleep(3)
+        single.crash()
+        await asyncio.sleep(12)
+        assert cluster.leader() is None
+
+    simulate(script)
+
+
+@pytest.mark.parametrize("refused", [1, 2], ids=["the leader", "both others"])
+def test_a_member_that_has_recorded_clones_does_not_stop_the_majority(refused):
+    """A release before cluster version 9 records a clone as a later run of its member."""
+
+    async def script(cluster):
+        leader = cluster.leader()
+        follower, confused = (host for host in cluster.hosts if host is not leader)
+        await confused.stop()
+        records = PeerRecords(confused.disk)
+        for host in (leader, follower)[:refused]:
+            mark = records.mark_of(host.node.raft.node_id)
+            records.record_identity(host.node.raft.node_id, replace(mark, incarnation=mark.incarnation + 1, run_id=1))
+        confused.start()
+        await asyncio.sleep(10)
+        if refused == 1:
+            await cluster.heal("a refusal")
+        assert cluster.checks.rebuilds == (refused == 1)
+        assert leader.node
+        assert follower.node
+        await write(cluster, follower)
+
+    simulate(script)
+
+
+def test_a_voter_that_can_connect_only_to_the_leader_does_not_delay_a_failover():
+    async def script(cluster):
+        network, hosts = cluster.network, by_id(cluster)
+        limited, leader = hosts[0], hosts[-1]
+        cluster.leader().program.run(cluster.leader().node.transfer_leadership, leader.node.raft.node_id)
+        await until(lambda: cluster.leader() is leader)
+        connect = network.create_connection
+
+        def through_firewall(factory, host, port, **options):
+            is_blocked = PROCESS.get().host == limited.address and host != leader.address
+            return connect(factory, host, 1 if is_blocked else port, **options)
+
+        network.create_connection = through_firewall
+        await limited.stop()
+        limited.start()
+        await asyncio.sleep(5)
+        leader.crash()
+        await asyncio.sleep(1.5)  # Virtual time.
+        assert cluster.leader()
+
+    simulate(script, Layout(5, 5))
