@@ -53,7 +53,7 @@ def test_a_member_that_is_seconds_but_few_entries_behind_counts_nowhere(raftkv, 
         kv.put("large", bytes(200_000))
 
     wait_for(lambda: not any(verdicts().values()))
-    assert "in sync with leader" in command("member", "promote", spare).err
+    assert b"in sync with leader" in command("member", "promote", spare).err
     late = {member["name"]: member for member in state()["members"] if member["symptoms"]}
     assert late.keys() == {follower, spare}
     assert late[follower]["entries_behind"] < 10
