@@ -74,13 +74,9 @@ from raftkv.state.auth import Caller
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.mvcc.hashing import StateHash
 from raftkv.transport.events import (
-    PeerConnected,
-    PeerDead,
-    PeerLoad,
+    PeerEvent,
     PeerLost,
-    PeerProgress,
     Received,
-    RoundTripMeasured,
     SnapshotReceived,
 )
 
@@ -123,7 +119,7 @@ class Node:
         self.cluster_id = cluster_id
         self.inbox = Inbox(loop, self._advance)
         self.flight = flight if flight is not None else FlightRecord(run=incarnation)
-        self.load = Load(raft, monitor, self.flight)
+        self.load = Load(raft, monitor, self.flight, tick_s=config.tick_s)
         self._requests = Requests(
             raft,
             self.load.pacer,
@@ -167,7 +163,14 @@ class Node:
         """Start ticking. Snapshots for other nodes are created in `snapshot_dir`."""
         raft, config = self._raft, self._config
         self.peers = Peers(
-            raft, transport, self._requests, self.inbox, tick_s=config.tick_s, flight=self.flight, name_of=self.name_of
+            raft,
+            transport,
+            self._requests,
+            self.load,
+            self.inbox,
+            tick_s=config.tick_s,
+            flight=self.flight,
+            name_of=self.name_of,
         )
         self._applier = applier
         self._requests.start(applier)
@@ -415,6 +418,15 @@ class Node:
         self.lease_clock.tick(passed.ticks + passed.missed_ticks)
         self._log.tick()
 
+    def _look_around(self, passed_s: float) -> None:
+        """Compare this node with its peers. This follows the events of a tick, which report what was done meanwhile."""
+        load, peers, applied_index = self.load, self.peers, self._raft.applied_index
+        done_index = applied_index if self._applier.given_index > applied_index else self._apply_queued_index
+        load.check_serving(passed_s, self._requests, done_index=done_index, round_trip_s=peers.leader_round_trip_s)
+        if report := load.pace(self._requests, members=len(self.members), remote=peers.remote):
+            peers.send_load(report)
+        peers.tick(passed_s)
+
     def _spare_ticks(self) -> int:
         """Number of ticks for which this node can sleep unless an event arrives earlier."""
         if self._ticker.is_planned and self._raft.role is not RoleName.LEADER:
@@ -442,9 +454,8 @@ class Node:
                 self._tick(passed)
             while (event := self.inbox.take()) is not None:
                 self._handle(event)
-            # After the events, because they report what was applied meanwhile.
-            if passed is not None and (report := self.load.pace(self._requests, members=len(self.members))):
-                self.peers.send_load(report)
+            if passed is not None:
+                self._look_around(passed.ticks * self._config.tick_s)
             self._requests.propose_queued()
             while self._raft.has_ready():
                 self._carry_out(self._raft.ready())
@@ -461,6 +472,8 @@ class Node:
     def _handle(self, event: Any) -> None:
         match event:
             case Received():
+                if self.peers.ignored and event.messages[0].sender == self.peers.ignored:
+                    return
                 self.flight.heard(event.messages)
                 self.peers.received(event.messages)
                 for message in event.messages:
@@ -491,7 +504,7 @@ class Node:
             case Durable():
                 self._durable = event
                 self._log.durable(event)
-            case PeerLoad() | PeerConnected() | PeerProgress() | RoundTripMeasured() | PeerLost() | PeerDead():
+            case _ if isinstance(event, PeerEvent):
                 self.load.handle(event)
                 self.peers.handle(event)
                 if isinstance(event, PeerLost):

@@ -18,18 +18,22 @@ reports a backlog in its name. A broken member cannot slow the cluster for
 long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
 down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
 
+A minority that is much slower than this node, or that keeps restarting, gets no help at all (`Stragglers`).
+
 Pacing only delays proposals. It changes neither the log nor any result, so it cannot affect safety.
 """
 
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import defaultdict, deque
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.node.recent import RecentRatio
 from raftkv.raft import Raft
 from raftkv.raft.progress import ProgressState
+from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NO_NODE, NodeId
 
 OWN_TARGET_S: Final = 0.03
@@ -61,6 +65,11 @@ PATIENCE_S: Final = 15.0
 LEFT_BEHIND_BYTES_MAX: Final = 64 << 20
 WAITING_BYTES_MAX: Final = 256 << 20
 """A member that is catching up holds at most this much of the log in memory, however much it has missed."""
+SLOWER_SHARE: Final = 0.5
+"""A member that applies entries at less than this share of this node's speed is a straggler."""
+LOSSES_MAX: Final = 3
+LOSSES_WINDOW_S: Final = 30.0
+"""So is a member whose connection has ended `LOSSES_MAX` times within this time."""
 
 
 class Pacer:
@@ -112,6 +121,10 @@ class Pacer:
         self._peers[node] = (backlog_s, member or node, now_s)
 
     @property
+    def speed(self) -> float:
+        return max(self._speed.value, SPEED_BYTES_MIN)
+
+    @property
     def is_left_behind(self) -> bool:
         """Whether this node has a backlog for which the other members should not wait."""
         return self._is_too_slow or self._now_s - self._applied_at > SILENT_S
@@ -138,7 +151,7 @@ class Pacer:
         passed_s, self._now_s = now_s - self._now_s, now_s
         is_held = has_queued and self.allowance_bytes <= 0
         self._count_time(passed_s, is_held=is_held)
-        speed = max(self._speed.value, SPEED_BYTES_MIN)
+        speed = self.speed
         has_backlog = waiting_bytes > BACKLOG_BYTES_MIN and self._speed.per > 0
         self.backlog_s = waiting_bytes / speed if has_backlog else 0.0
         self._watch_progress(waiting_bytes)
@@ -190,6 +203,34 @@ class Pacer:
         return lowest
 
 
+class Stragglers:
+    """The peers that would fall behind again as soon as they had caught up, so that helping them would never end."""
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._speeds: dict[NodeId, float] = {}
+        """The speed of each connected peer; 0 if it has reported none."""
+        self._losses: defaultdict[NodeId, deque[float]] = defaultdict(lambda: deque([-math.inf], maxlen=LOSSES_MAX))
+
+    def reported(self, node: NodeId, speed: float) -> None:
+        self._speeds[node] = speed
+
+    def peer_lost(self, node: NodeId, now_s: float) -> None:
+        self._speeds.pop(node, None)
+        self._losses[node].append(now_s)
+
+    def found(self, now_s: float, own_speed: float) -> set[NodeId]:
+        """Return the stragglers; none if a quorum needs some of them. The leader never is one."""
+        raft = self._raft
+        nodes = {
+            node
+            for node, speed in self._speeds.items()
+            if 0 < speed < SLOWER_SHARE * own_speed or now_s - self._losses[node][0] < LOSSES_WINDOW_S
+        } - {raft.leader}
+        others = {raft.node_id, *self._speeds} - nodes
+        return nodes if raft.membership.voters and has_quorum(raft.membership, others) else set()
+
+
 class SnapshotWaits:
     """The followers that wait for a snapshot from this node. They cannot report a backlog, because they have no entries.
 
@@ -210,13 +251,13 @@ class SnapshotWaits:
         self._helped.discard(node)
         self._since.pop(node, None)
 
-    def waiting(self, now_s: float) -> NodeId:
+    def waiting(self, now_s: float, unhelped: Callable[[], Collection[NodeId]] = tuple) -> NodeId:
         """Return a follower for which writes should be slowed down; 0 if there is none."""
         followers = self._raft.status().followers if self._since else {}
         for node, since_s in list(self._since.items()):
             follower = followers.get(node)
             if follower is None or follower.state is ProgressState.REPLICATE or now_s - since_s > SNAPSHOT_HELP_S:
                 del self._since[node]
-            elif follower.recent_active:
+            elif follower.recent_active and node not in unhelped():
                 return node
         return NO_NODE

@@ -2,31 +2,59 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from raftkv.node.commit_notifier import CommitNotifier
+from raftkv.node.health import round_trips
 from raftkv.node.health.distance_log import DistanceLog
 from raftkv.node.health.fast_failover import FastFailover
 from raftkv.node.health.flight_record import FlightRecord
+from raftkv.node.health.leader_link import LeaderLink
 from raftkv.node.inbox import Inbox
+from raftkv.node.load import Load
 from raftkv.node.membership.pending_members import PendingMembers
 from raftkv.node.ports import TransportPort
 from raftkv.node.requests.requests import Requests
 from raftkv.pb import rpc_pb2
 from raftkv.raft import Raft
+from raftkv.raft.quorum import has_quorum
 from raftkv.raft.ready import Save
-from raftkv.raft.types import NodeId
-from raftkv.transport.events import PeerConnected, PeerDead, PeerEvent, PeerLost, PeerProgress, RoundTripMeasured
+from raftkv.raft.types import NO_NODE, NodeId
+from raftkv.transport.events import (
+    PeerCondition,
+    PeerConnected,
+    PeerDead,
+    PeerEvent,
+    PeerLost,
+    PeerProgress,
+    RoundTripMeasured,
+)
+
+log = logging.getLogger("raftkv.node")
+
+CONDITION_EVERY_S: Final = 0.25
+"""Minimum interval between two reports of this node's condition, except for an objection."""
+USED_S: Final = 1.0
+"""The link to the leader is watched for this time after each request or new entry."""
 
 
 class Peers:
-    """Tells the transport which peers there are, and the Raft core what happens on the links to them."""
+    """Tells the transport which peers there are, and the Raft core what happens on the links to them.
+
+    Attributes:
+        remote: the peers whose links are much slower than those to a quorum.
+        ignored: the leader to which a quorum objects, and whose messages must be dropped; usually 0.
+    """
 
     def __init__(
         self,
         raft: Raft,
         transport: TransportPort,
         requests: Requests,
+        load: Load,
         inbox: Inbox,
         *,
         tick_s: float,
@@ -46,10 +74,73 @@ class Peers:
         self._fast_failover = FastFailover(raft, inbox)
         self._distance_log = DistanceLog(raft.configured_timeout_ticks * tick_s)
         self._round_trips_s: dict[NodeId, float] = {}
+        self._lasting_s: dict[NodeId, float] = {}
+        self.remote: frozenset[NodeId] = frozenset()
+        self.ignored = NO_NODE
+        self._now = asyncio.get_running_loop().time
+        self._load = load
+        self._leader_link = LeaderLink(raft, transport, timeout_s=raft.configured_timeout_ticks * tick_s)
+        self._leader, self._leader_term = NO_NODE, 0
+        """The current leader, or the last one."""
+        self._objectors: set[NodeId] = set()
+        """The peers that have objected to this node when it last was the leader, in `_led_term`."""
+        self._led_term = 0
+        self._electing_s = self._unused_s = self._condition_at = 0.0
+        self._condition: PeerCondition | None = None
         self._last_term = raft.last_term
         self._members: Sequence[rpc_pb2.Member] = ()
         self._pending_members = PendingMembers()
         self._pending_members.appended(raft.entries(raft.applied_index + 1))
+
+    @property
+    def leader_round_trip_s(self) -> float:
+        return self._round_trips_s.get(self._leader, 0.0)
+
+    def tick(self, passed_s: float) -> None:
+        raft, link = self._raft, self._leader_link
+        is_new = bool(raft.leader) and raft.term != self._leader_term
+        if is_new:
+            self._leader, self._leader_term = raft.leader, raft.term
+            link.follow(raft.leader)
+            if raft.leader == raft.node_id:
+                self._led_term, self._objectors = raft.term, set()
+        is_electing = not raft.leader or (raft.leader == raft.node_id and raft.term_at(raft.commit_index) != raft.term)
+        if is_new or is_electing or self._electing_s:
+            self._electing_s = self._electing_s + passed_s if is_electing else 0.0
+            self._follow_round_trips()
+        self._unused_s = self._unused_s + passed_s if self._requests.is_idle else 0.0
+        if raft.leader not in (NO_NODE, raft.node_id) and raft.node_id in raft.membership.voters:
+            strain = self._load.peer_loads.strain_of(raft.leader)
+            link.tick(passed_s, self._round_trips_s, is_used=self._unused_s < USED_S, strain=strain)
+        objects = link.objects and raft.term == self._leader_term
+        self._report_condition(objects=objects)
+        if not (objects and self._has_objecting_quorum()):
+            self.ignored = NO_NODE
+        elif not self.ignored:
+            self._replace_leader()
+
+    def _report_condition(self, *, objects: bool) -> None:
+        raft, load, last = self._raft, self._load, self._condition
+        if last is not None and last.objects == objects and self._now() - self._condition_at < CONDITION_EVERY_S:
+            return
+        wait_s, speed = round(load.serving.leader_wait_s, 1), load.pacer.speed if load.pacer.backlog_s else 0.0
+        condition = PeerCondition(raft.node_id, raft.term, raft.commit_index, wait_s, objects, speed)
+        if condition != last:
+            self._condition, self._condition_at = condition, self._now()
+            self._transport.send_condition(condition)
+
+    def _has_objecting_quorum(self) -> bool:
+        raft, reports = self._raft, self._load.serving.reports.values()
+        others = [report.node for report in reports if report.objects and report.term == raft.term]
+        return has_quorum(raft.membership, {raft.node_id, *others})
+
+    def _replace_leader(self) -> None:
+        name = self._name_of(self._leader)
+        log.warning("the network link of the leader %s is much slower than those of a quorum: electing another", name)
+        self._flight.note("objection", peer=name)
+        self.ignored = self._leader
+        self._leader_link.replaced()
+        self._fast_failover.leader_died(self._leader)
 
     def stop(self) -> None:
         self._commit_notifier.stop()
@@ -64,6 +155,7 @@ class Peers:
 
     def log_changed(self, save: Save) -> None:
         """Announce a new term, and connect to new members. Call it before the messages of the same `Ready` are sent."""
+        self._unused_s = 0.0
         if save.mark.last_term != self._last_term:
             self._last_term = save.mark.last_term
             self._transport.announce()
@@ -76,19 +168,25 @@ class Peers:
             case PeerConnected(node):
                 self._flight.peer_connected(node)
                 raft.peer_connected(node)
+                self._round_trips_s[node], self._condition = 0.0, None
                 self._stream_changed(node)
-            case PeerProgress(node):
+            case PeerCondition(node, term, objects=True) if term == self._led_term:
+                self._objectors.add(node)
+                if has_quorum(raft.membership, self._objectors):
+                    self._load.link_rejected()
+            case PeerProgress(node) if node != self.ignored:
                 raft.message_progressed(node)
                 if node == raft.leader:
                     self._requests.retry_timer.postpone()
+                    self._leader_link.progressed()
             case RoundTripMeasured(node, round_trip_s, lasting_s):
-                self._round_trips_s[node] = round_trip_s
+                self._round_trips_s[node], self._lasting_s[node] = round_trip_s, lasting_s
                 self._follow_round_trips()
-                if node not in raft.membership.learners:
-                    self._distance_log.measured(self._name_of(node), lasting_s)
+                self._log_distance()
             case PeerLost(node, reason):
                 self._flight.peer_lost(node, reason)
                 raft.peer_unreachable(node)
+                self._round_trips_s.pop(node, None)
                 self._stream_changed(node)
             case PeerDead(node, evidence):
                 self._flight.peer_dead(node, evidence)
@@ -96,19 +194,32 @@ class Peers:
                 self._fast_failover.leader_died(node)
 
     def _stream_changed(self, node: NodeId) -> None:
-        self._round_trips_s.pop(node, None)
+        self._lasting_s.pop(node, None)
+        if node == self._leader:
+            self._leader_link.follow(node)
         self._follow_round_trips()
         if node == self._raft.leader:
             self._requests.retry_unresolved()  # Requests are lost while there is no stream.
 
     def _follow_round_trips(self) -> None:
-        """Adapt the time limits to the most distant peer. Learners do not count, because no election needs them."""
-        learners = self._raft.membership.learners
-        longest_s = max((time_s for node, time_s in self._round_trips_s.items() if node not in learners), default=0.0)
-        ticks = round(longest_s / self._tick_s)
-        self._raft.set_round_trip(ticks)
+        raft, times_s = self._raft, self._round_trips_s
+        needed_s = round_trips.needed(
+            times_s, raft.membership, raft.node_id, leader=self._leader, electing_s=self._electing_s
+        )
+        ticks = round(needed_s / self._tick_s)
+        raft.set_round_trip(ticks)
         self._requests.retry_timer.set_round_trip(ticks)
-        self._fast_failover.set_round_trip(longest_s)
+        election_s = round_trips.to_quorum(times_s, raft.membership, raft.node_id, self._leader)
+        self._fast_failover.set_round_trip(min(needed_s, election_s))
+        self.remote = round_trips.remote(times_s, raft.membership, raft.node_id)
+        raft.set_remote(self.remote)
+
+    def _log_distance(self) -> None:
+        lasting_s = dict.fromkeys(self._round_trips_s, 0.0) | self._lasting_s
+        needed_s = round_trips.needed(lasting_s, self._raft.membership, self._raft.node_id, leader=self._leader)
+        for node, time_s in lasting_s.items():
+            if time_s == needed_s:
+                self._distance_log.measured(self._name_of(node), time_s)
 
     def _publish(self) -> None:
         everybody = [*self._members, *self._pending_members.beside(self._members)]

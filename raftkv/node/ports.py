@@ -13,9 +13,9 @@ from raftkv.node.events import JobDone
 from raftkv.pb import rpc_pb2
 from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.ready import Save
-from raftkv.raft.types import Entry, SavedMark, SnapshotMeta
+from raftkv.raft.types import Entry, NodeId, SavedMark, SnapshotMeta
 from raftkv.state.machine import AppliedBatch, StateMachine
-from raftkv.transport.events import PeerLoad
+from raftkv.transport.events import PeerCondition, PeerLoad
 from raftkv.transport.snapshot_stream import SnapshotSource
 
 
@@ -39,6 +39,12 @@ class TransportPort(Protocol):
     def announce(self) -> None: ...
 
     def send_load(self, load: PeerLoad) -> None: ...
+
+    def send_condition(self, own: PeerCondition) -> None: ...
+
+    def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool: ...
+
+    def exchanged_bytes(self, node: NodeId) -> int: ...
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None: ...
 

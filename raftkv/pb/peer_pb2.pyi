@@ -74,7 +74,7 @@ class ChangeMembersResponse(_message.Message):
     def __init__(self, done: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., failure: _Optional[_Union[_store_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("hello", "messages", "data_refused", "removed", "too_old", "claim", "diverged", "packed", "ping", "pong", "progress", "piece", "is_last_piece", "load", "profile")
+    __slots__ = ("hello", "messages", "data_refused", "removed", "too_old", "claim", "diverged", "packed", "ping", "pong", "progress", "piece", "is_last_piece", "load", "condition", "padding", "profile")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     DATA_REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -89,6 +89,8 @@ class Frame(_message.Message):
     PIECE_FIELD_NUMBER: _ClassVar[int]
     IS_LAST_PIECE_FIELD_NUMBER: _ClassVar[int]
     LOAD_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    PADDING_FIELD_NUMBER: _ClassVar[int]
     PROFILE_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     messages: _containers.RepeatedCompositeFieldContainer[Message]
@@ -104,8 +106,10 @@ class Frame(_message.Message):
     piece: bytes
     is_last_piece: bool
     load: Load
+    condition: Condition
+    padding: bytes
     profile: Profile
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., padding: _Optional[bytes] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class Profile(_message.Message):
     __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms")
@@ -128,6 +132,20 @@ class Profile(_message.Message):
     version_wait_s: float
     wall_ms: int
     def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ...) -> None: ...
+
+class Condition(_message.Message):
+    __slots__ = ("term", "commit_index", "wait_s", "objects", "speed")
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WAIT_S_FIELD_NUMBER: _ClassVar[int]
+    OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    SPEED_FIELD_NUMBER: _ClassVar[int]
+    term: int
+    commit_index: int
+    wait_s: float
+    objects: bool
+    speed: float
+    def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., wait_s: _Optional[float] = ..., objects: _Optional[bool] = ..., speed: _Optional[float] = ...) -> None: ...
 
 class Load(_message.Message):
     __slots__ = ("backlog_ms", "strain_percent", "member", "applying_ms")

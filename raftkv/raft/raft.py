@@ -221,8 +221,12 @@ class Raft:
         return self._state.config.election_timeout_ticks
 
     def set_round_trip(self, ticks: int) -> None:
-        """Report the longest round trip to another voter. The election timeout is at least a few round trips."""
+        """Report the round trip to the voters that this node needs. The election timeout is at least a few round trips."""
         self._state.election_timeout.set_round_trip(ticks)
+
+    def set_remote(self, nodes: frozenset[NodeId]) -> None:
+        """Report the peers with much slower links than a quorum. A leader prefers others for reads and as successors."""
+        self._state.remote = nodes
 
     def tie_breaker_read(self, record: TieBreakerRecord | None) -> None:
         """Pass the content of the tie-breaker's record; None if it cannot be read, or there is none.

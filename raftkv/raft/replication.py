@@ -100,19 +100,20 @@ class Replication:
         return active
 
     def best_successor(self, state: State, *, severity_below: int | None = None) -> NodeId:
-        """Return the healthiest voter that responds, or 0 if none responds. The highest match index breaks a tie.
+        """Return the healthiest voter that responds, or 0 if none responds. A near voter wins a tie, and then the
+        highest match index.
 
         With `severity_below`, a follower qualifies only if it is in the REPLICATE state and has reported a lower
         severity in this term.
         """
         active = self.active_nodes(state)
         candidates = [
-            (progress.severity or 0, -progress.match_index, node)
+            (progress.severity or 0, node in state.remote, -progress.match_index, node)
             for node, progress in self._progress.items()
             if node in active and node in state.membership.voters
             if severity_below is None or self._is_healthier(progress, severity_below)
         ]
-        return min(candidates)[2] if candidates else 0
+        return min(candidates)[-1] if candidates else 0
 
     def _is_healthier(self, progress: Progress, severity_below: int) -> bool:
         is_known = progress.severity is not None and progress.severity < severity_below
@@ -171,12 +172,14 @@ class Replication:
         """Return the followers that should confirm the waiting reads: those that requested the reads, and enough others
         to form a quorum.
 
-        The leader prefers the followers that answered the latest round, so that the rest have less to do.
+        The leader prefers the followers that answered the latest round, so that the rest have less to do. It does not
+        count on one that is remote or unhealthy, because the reads of all members would wait for it.
         """
         chosen = [node for node in self._progress if node in requesters]
         others = [node for node in self._progress if node not in requesters]
-        others.sort(key=lambda node: -self._progress[node].acked_round)
-        while others and not has_quorum(state.membership, {state.node_id, *chosen}):
+        slow = {node for node, progress in self._progress.items() if progress.severity or node in state.remote}
+        others.sort(key=lambda node: (node in slow, -self._progress[node].acked_round))
+        while others and not has_quorum(state.membership, {state.node_id, *chosen} - slow):
             chosen.append(others.pop(0))
         return chosen
 

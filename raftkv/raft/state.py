@@ -91,6 +91,8 @@ class State:
     """Whether there is evidence that the leader has stopped or resigned, so that this node may vote at once."""
     stopped: set[NodeId] = field(default_factory=set)
     """Nodes whose processes have evidently ended, until they send a message again."""
+    remote: frozenset[NodeId] = frozenset()
+    """See `Raft.set_remote`."""
     tie_breaker: TieBreakerRecord | None = None
     """Last known content of the tie-breaker's record; None if there is no tie-breaker or it cannot be reached."""
     required_log: tuple[int, int] = (0, 0)

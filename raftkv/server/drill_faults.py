@@ -26,7 +26,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.storage.files import FileSystem
 from raftkv.transport import PeerTransport
-from raftkv.transport.events import PeerLoad, PeerProgress, Received, TransportEvent
+from raftkv.transport.events import PeerCondition, PeerLoad, PeerProgress, Received, TransportEvent
 from raftkv.transport.snapshot_stream import SnapshotSource
 
 DEAF = frozenset({Fault.CUT, Fault.DEAF})
@@ -137,6 +137,16 @@ class DrillTransport:
 
     def send_load(self, load: PeerLoad) -> None:
         self._transport.send_load(load)
+
+    def send_condition(self, own: PeerCondition) -> None:
+        if self._faults.fault not in MUTE:
+            self._transport.send_condition(own)
+
+    def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool:
+        return self._transport.ping(node, size_bytes, done)
+
+    def exchanged_bytes(self, node: NodeId) -> int:
+        return self._transport.exchanged_bytes(node)
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
         self._transport.set_peers(members)

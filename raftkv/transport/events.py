@@ -79,6 +79,18 @@ class PeerLoad:
 
 
 @immutable
+class PeerCondition:
+    """A member's report of itself; see `Condition` in `peer.proto`."""
+
+    node: NodeId
+    term: int
+    commit_index: int
+    wait_s: float = 0.0
+    objects: bool = False
+    speed: float = 0.0
+
+
+@immutable
 class DataRefused:
     """A peer refuses this node, because this node's data was lost or replaced."""
 
@@ -108,7 +120,7 @@ class TransportFailed:
     error: BaseException
 
 
-PeerEvent = PeerConnected | PeerProgress | RoundTripMeasured | PeerLost | PeerDead | PeerLoad
+PeerEvent = PeerConnected | PeerProgress | RoundTripMeasured | PeerLost | PeerDead | PeerLoad | PeerCondition
 
 TransportEvent = (
     Received
@@ -119,6 +131,7 @@ TransportEvent = (
     | PeerLost
     | PeerDead
     | PeerLoad
+    | PeerCondition
     | DataRefused
     | TooOld
     | Removed

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from raftkv.errors import PeerError
@@ -135,6 +135,10 @@ class PeerLink:
             self.dropped_count += 1
             return
         queue.append(message)
+
+    def ping(self, size_bytes: int, done: Callable[[float], None]) -> bool:
+        """See `Pace.ping`."""
+        return self._stream is not None and self._pace is not None and self._pace.ping(size_bytes, done)
 
     def set_peer(self, peer: PeerAddress) -> None:
         """Replace the recorded name and addresses of this peer."""

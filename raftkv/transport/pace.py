@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -58,7 +59,8 @@ class Pace:
         self._samples_s: deque[float] = deque(maxlen=SAMPLES_KEPT)
         self._lasting_samples_s = deque([0.0], maxlen=LASTING_SAMPLES)
         self._lasting_s = 0.0
-        self._pinged_at: float | None = None
+        self._pings: deque[tuple[float, Callable[[float], None]]] = deque()
+        """The unanswered pings, oldest first. Their callers wait for the answers, which bounds their number."""
         self._timer: asyncio.TimerHandle | None = None
         self._reported_at: float | None = None
         """When the incomplete message began to arrive, or its progress was last reported. None without such a message."""
@@ -100,17 +102,24 @@ class Pace:
         """Process the fields of a frame that the peer's `Pace` has sent."""
         if frame.ping:
             self._send(peer_pb2.Frame(pong=True))
-        if frame.pong and self._pinged_at is not None:
-            self._measured(self._loop.time() - self._pinged_at)
+        if frame.pong and self._pings:
+            sent_at, done = self._pings.popleft()
+            done(self._loop.time() - sent_at)
         if frame.progress:
             self._progressed(frame.progress)
 
+    def ping(self, size_bytes: int, done: Callable[[float], None]) -> bool:
+        """Send a ping with padding, and pass its duration to `done`. Returns False if the peer answers no pings."""
+        if self._is_mutual:
+            self._pings.append((self._loop.time(), done))
+            # The padding is random, because a tunnel might compress it.
+            self._send(peer_pb2.Frame(ping=True, padding=random.Random(0).randbytes(size_bytes) if size_bytes else b""))
+        return self._is_mutual
+
     def _ping(self) -> None:
-        self._pinged_at = self._loop.time()
-        self._send(peer_pb2.Frame(ping=True))
+        self.ping(0, self._measured)
 
     def _measured(self, sample_s: float) -> None:
-        self._pinged_at = None
         self._samples_s.append(sample_s)
         self._lasting_samples_s.append(sample_s)
         self._path_s = min(self._samples_s)

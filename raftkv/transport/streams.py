@@ -21,6 +21,7 @@ from raftkv.transport.clones import CloneCheck
 from raftkv.transport.dialing import DIAL_WAIT_S, ClientContext, dial
 from raftkv.transport.events import (
     DataRefused,
+    PeerCondition,
     PeerConnected,
     PeerDead,
     PeerLoad,
@@ -319,6 +320,9 @@ class Streams:
                 return []
         if frame.HasField("profile"):
             link.profile, link.profile_at = frame.profile, asyncio.get_running_loop().time()
+        if frame.HasField("condition"):
+            its = frame.condition
+            self._report(PeerCondition(link.node, its.term, its.commit_index, its.wait_s, its.objects, its.speed))
         if frame.HasField("load"):
             load = frame.load
             backlog_s, applying_s = load.backlog_ms / 1000, load.applying_ms / 1000

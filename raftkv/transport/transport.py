@@ -28,7 +28,7 @@ from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import DIAL_WAIT_S, PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
-from raftkv.transport.events import PeerLoad, SnapshotReceived, TransportEvent, TransportFailed
+from raftkv.transport.events import PeerCondition, PeerLoad, SnapshotReceived, TransportEvent, TransportFailed
 from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
 from raftkv.transport.link import PeerAddress, PeerLink, PeerTraffic
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -195,6 +195,24 @@ class PeerTransport:
                 backlog_ms=backlog_ms, strain_percent=strain_percent, member=load.member, applying_ms=applying_ms
             )
         )
+        self._send_to_all(frame)
+
+    def send_condition(self, own: PeerCondition) -> None:
+        """Like `send_load`."""
+        condition = peer_pb2.Condition(
+            term=own.term, commit_index=own.commit_index, wait_s=own.wait_s, objects=own.objects, speed=own.speed
+        )
+        self._send_to_all(peer_pb2.Frame(condition=condition))
+
+    def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool:
+        """See `Pace.ping`. If the stream ends, `done` is never called."""
+        return node in self._links and self._links[node].ping(size_bytes, done)
+
+    def exchanged_bytes(self, node: NodeId) -> int:
+        link = self._links.get(node)
+        return 0 if link is None else link.traffic.sent_bytes + link.traffic.received_bytes
+
+    def _send_to_all(self, frame: peer_pb2.Frame) -> None:
         for link in self._links.values():
             if link.stream is not None and link.claim is not None:
                 link.stream.send(frame.SerializeToString())

@@ -37,9 +37,10 @@ from raftkv.raft import (
     SavedMark,
     SnapshotMeta,
 )
+from raftkv.raft.types import NodeId
 from raftkv.state.auth import NOBODY
 from raftkv.state.machine import AppliedBatch, StateMachine
-from raftkv.transport.events import PeerLoad, Received, SnapshotReceived
+from raftkv.transport.events import PeerCondition, PeerLoad, Received, SnapshotReceived
 from tests.state.machine.support import BOOTSTRAP, CLUSTER, get, open_machine, put
 from tests.support import eventually
 
@@ -219,6 +220,15 @@ class Link:
 
     def send_load(self, load: PeerLoad) -> None:
         """These members report no load, like those of the first releases."""
+
+    def send_condition(self, own: PeerCondition) -> None:
+        """Nor do they report their condition."""
+
+    def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool:
+        return False
+
+    def exchanged_bytes(self, node: NodeId) -> int:
+        return 0
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
         self.peers = list(members)

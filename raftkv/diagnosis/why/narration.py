@@ -504,6 +504,7 @@ _TELLERS: dict[str, Callable[[Placed], str]] = {
     "voters": _voters,
     "rebuild": _rebuild,
     "health": _health,
+    "objection": lambda event: f"{event.node} and a quorum found the network link of {event.get('peer')} too slow",
     "reach": lambda event: (
         f"{event.node} cannot reach the cluster, and refuses requests"
         if event.get("cut_off")

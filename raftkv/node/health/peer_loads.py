@@ -48,6 +48,9 @@ class PeerLoads:
     def received(self, load: PeerLoad) -> None:
         self._strains[load.node] = load.strain
 
+    def strain_of(self, node: NodeId) -> float:
+        return self._strains.get(node, 0.0)
+
     def connected(self, node: NodeId) -> None:
         """Begin again with a peer, because reports might have been lost in both directions."""
         self._strains.pop(node, None)
@@ -59,7 +62,7 @@ class PeerLoads:
         if raft.role is not RoleName.LEADER or severity <= raft.severity or severity is Severity.FULL:
             return severity
         strains = [
-            self._strains.get(node, 0.0)
+            self.strain_of(node)
             for node, follower in raft.status().followers.items()
             if follower.recent_active and not follower.is_learner
         ]

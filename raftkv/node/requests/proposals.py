@@ -42,6 +42,9 @@ BATCHES_AT_ONCE = 2
 this makes batches larger, and gave a sixth more unary puts per second than a value of eight. On a slow network, a new
 command waits for the next tick, and not for the results of earlier batches.
 """
+DUE_S = 0.25
+DUE_BYTES_PER_S = 50_000
+"""A batch is overdue after `DUE_S`, plus the time to send it at this rate."""
 _NUMBERS = b"\x18%b\x20%b"
 """The fields `sequence` and `settled_below` of a `CommandBatch`."""
 
@@ -52,6 +55,8 @@ class Batch:
     proposal: Proposal
     submissions: list[Submission] = field(default_factory=list)
     count: int = 0
+    age_s: float = 0.0
+    """For how long the batch has waited for the current leader."""
 
     @cached_property
     def connections(self) -> Counter[str]:
@@ -127,6 +132,17 @@ class Proposals:
     def tick(self) -> None:
         """Allow one more batch beyond `BATCHES_AT_ONCE`."""
         self._may_overlap = True
+
+    def overdue_s(self, passed_s: float) -> float:
+        """Advance the time, and return for how long the oldest batch is overdue; negative if it is not."""
+        for batch in self._in_flight.values():
+            batch.age_s += passed_s
+        oldest = next(iter(self._in_flight.values()), None)
+        return -DUE_S if oldest is None else oldest.age_s - DUE_S - len(oldest.proposal.data) / DUE_BYTES_PER_S
+
+    def leader_known(self) -> None:
+        for batch in self._in_flight.values():
+            batch.age_s = 0.0
 
     def next_batch(self, allowance_bytes: float = math.inf) -> Batch | None:
         """Remove and return the next batch; None if nothing is queued, or enough batches are in progress.

@@ -37,6 +37,7 @@ class Read:
     """Highest possible cost of this read. The unit is the cost of reading a single key."""
     is_short: bool = False
     """Whether the read gets only a few keys, so that the event loop may run it."""
+    is_local: bool = False
 
 
 class Reads:
@@ -128,6 +129,12 @@ class Reads:
         """Return an error for all reads that were not confirmed by a heartbeat round yet."""
         groups = [self.waiting, *self._asked.values()]
         self.waiting, self._asked = [], {}
+        _fail(groups, message)
+
+    def fail_linearizable(self, message: str) -> None:
+        groups = [*(reads for _, reads in self.confirmed), [read for read in self._running if not read.is_local]]
+        self.confirmed = []
+        self.fail_unconfirmed(message)
         _fail(groups, message)
 
     def fail_all(self, message: str) -> None:

@@ -11,6 +11,7 @@ Requests that arrive while there is no leader wait until a new leader is known.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -79,6 +80,10 @@ class Requests:
         self._has_unproposed = False
         """Whether the Raft core refused to propose unfinished batches again, so that another attempt is needed."""
         self._is_refusing = False
+        self._aside = ""
+        """The error text while this member stands aside."""
+        self._can_read = True
+        self.overdue_s = self._proposals.overdue_s
         self._has_stopped = False
         self.proposals_failed = 0
 
@@ -110,7 +115,7 @@ class Requests:
         submission = Submission(commands, count, reply, caller, operations, connection)
         deadline[reply] = lambda: self._expire(submission)
         wake = self._wake_now if self.is_idle else self._wake
-        if self._has_stopped or self._is_refusing:
+        if self._has_stopped or self._is_refusing or self._aside:
             reply.set_exception(self._refusal())
             return reply
         try:
@@ -135,8 +140,9 @@ class Requests:
         deadline = self._deadlines.add(timeout_s)
         reply = Reply(respond, deadline)
         deadline[reply] = lambda: _time_out(reply)
-        read = Read(job, reply, weight, is_short)
-        if self._has_stopped or (self._is_refusing and not is_local):
+        read = Read(job, reply, weight, is_short, is_local)
+        is_refused = not self._can_read and timeout_s < math.inf if is_local else self._is_refusing or self._aside
+        if self._has_stopped or is_refused:
             reply.set_exception(self._refusal())
         elif is_local:
             self._run_reads([read], is_local=True)
@@ -166,6 +172,13 @@ class Requests:
             self._proposals.fail_all(NO_LEADER)
             self._reads.fail_unconfirmed(NO_LEADER)
 
+    def stand_aside(self, message: str, *, can_read: bool) -> None:
+        """Like `refuse`, while `message` is not empty. Unless `can_read`, new local reads with a timeout fail, too."""
+        before, self._aside, self._can_read = self._aside, message, can_read or not message
+        if message and not before:
+            self._proposals.fail_all(message)
+            self._reads.fail_linearizable(message)
+
     def stop(self, message: str) -> None:
         """Fail all requests, and refuse later ones."""
         self._has_stopped = True
@@ -178,7 +191,8 @@ class Requests:
             submission.future.set_exception(Unavailable(TIMED_OUT, outcome=outcome))
 
     def _refusal(self) -> Unavailable:
-        return Unavailable(STOPPED if self._has_stopped else NO_LEADER, outcome=Outcome.NOT_APPLIED)
+        message = NO_LEADER if self._is_refusing else self._aside
+        return Unavailable(STOPPED if self._has_stopped else message, outcome=Outcome.NOT_APPLIED)
 
     # To the core ------------------------------------------------------------------------------------------------------
 
@@ -234,6 +248,7 @@ class Requests:
 
     def leader_known(self) -> None:
         """There is a new leader, so immediately send all requests again that have no result yet."""
+        self._proposals.leader_known()
         self.retry_timer.reset()
         self.retry_unresolved()
 

@@ -11,6 +11,7 @@ from typing import Generic, Protocol, TypeVar
 from raftkv.errors import NO_LEADER, STOPPED, Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.net.listeners.call import Call
 from raftkv.node import Node
+from raftkv.node.health.serving import Serving
 from raftkv.server.calls.dispatch import requires_leader
 
 LEADERLESS_TIMEOUTS = 3
@@ -35,11 +36,21 @@ class OpenStreams(Generic[S]):
         per_connection_max: maximum number of streams per client connection.
         too_many: error text if a connection has too many streams. `{count}` stands for the limit.
         outcome: outcome of unanswered requests when the server ends a stream.
+        serving: if given, there are no streams while this member stands aside.
     """
 
     def __init__(
-        self, has_leader: Callable[[], bool], *, per_connection_max: int, too_many: str, outcome: Outcome
+        self,
+        has_leader: Callable[[], bool],
+        *,
+        per_connection_max: int,
+        too_many: str,
+        outcome: Outcome,
+        serving: Serving | None = None,
     ) -> None:
+        self._serving = serving
+        if serving is not None:
+            serving.subscribe(self._end_all)
         self._has_leader = has_leader
         self._per_connection_max = per_connection_max
         self._too_many = too_many
@@ -61,12 +72,14 @@ class OpenStreams(Generic[S]):
         """Register a stream, and remove the stream when its call ends.
 
         Raises:
-            Unavailable: the server stops, or the client requires a leader and there is none.
+            Unavailable: the server stops or stands aside, or the client requires a leader and there is none.
             ResourceExhausted: the connection has too many streams.
         """
         connection, wants_leader = call.connection, requires_leader(call)
         if self._is_stopping:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
+        if self._serving is not None and self._serving.refusal:
+            raise Unavailable(self._serving.refusal, outcome=Outcome.NOT_APPLIED)
         # Accept streams during a short election, because etcd's clients give up a watch after this error.
         if wants_leader and self._leaderless >= LEADERLESS_TIMEOUTS and not self._has_leader():
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
@@ -100,5 +113,8 @@ class OpenStreams(Generic[S]):
     def stop(self) -> None:
         """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""
         self._is_stopping = True
+        self._end_all(STOPPED)
+
+    def _end_all(self, message: str) -> None:
         for stream in list(self._streams):
-            stream.end(Unavailable(STOPPED, outcome=self._outcome))
+            stream.end(Unavailable(message, outcome=self._outcome))

@@ -115,6 +115,7 @@ class LeaseService:
             lambda: bool(node.raft.leader),
             per_connection_max=STREAMS_PER_CONNECTION_MAX,
             too_many=TOO_MANY_STREAMS,
+            serving=node.load.serving,
             outcome=Outcome.UNKNOWN,
         )
 

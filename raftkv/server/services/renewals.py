@@ -11,9 +11,12 @@ least for its whole TTL, counted from the arrival of the renewal.
 from __future__ import annotations
 
 import asyncio
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Final
 
-from raftkv.errors import RequestError
+from raftkv.errors import TIMED_OUT, Outcome, RequestError, Unavailable
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.responses import serialized
@@ -21,6 +24,7 @@ from raftkv.state.auth import Caller
 
 RENEWALS_MAX: Final = 1024
 """Maximum number of renewals per log entry, because every member applies an entry in one step."""
+LOOK_S: Final = 0.25
 
 _Waiting = dict[int, list[asyncio.Future[bytes | RequestError]]]
 """Renewals that wait for a response, by lease ID."""
@@ -76,7 +80,34 @@ class Renewals:
         commands = [store_pb2.Command(lease_renew=renewal) for renewal in renewals]
         raw = store_pb2.BatchRequest(commands=commands).SerializeToString()
         try:
-            answers = await self._node.submit(raw, len(commands), caller=caller, timeout_s=self._hold_s, is_urgent=True)
+            async with self._patience():
+                answers = await self._node.submit(
+                    raw, len(commands), caller=caller, timeout_s=self._hold_s, is_urgent=True
+                )
+        except TimeoutError:
+            return [Unavailable(TIMED_OUT, outcome=Outcome.UNKNOWN)] * len(leases)
         except RequestError as error:
             return [error] * len(leases)
         return serialized(self._node, answers)
+
+    @asynccontextmanager
+    async def _patience(self) -> AsyncIterator[None]:
+        """Raise TimeoutError if another member would answer much sooner. A renewal can wait behind large writes, for
+        which this member does not stand aside, and etcd's client leaves a stream only after an error.
+        """
+        timer: asyncio.TimerHandle
+
+        def look(waited_s: float) -> None:
+            nonlocal timer
+            patience_s = self._node.load.serving.patience_s
+            if waited_s > patience_s:
+                limit.reschedule(self._loop.time())
+            else:
+                timer = self._loop.call_later(LOOK_S, look, waited_s + LOOK_S if patience_s < math.inf else 0.0)
+
+        async with asyncio.timeout(None) as limit:
+            timer = self._loop.call_later(LOOK_S, look, LOOK_S)
+            try:
+                yield
+            finally:
+                timer.cancel()

@@ -121,6 +121,7 @@ class WatchService:
             lambda: bool(node.raft.leader),
             per_connection_max=limits.watches_per_connection,
             too_many=TOO_MANY_STREAMS,
+            serving=node.load.serving,
             outcome=Outcome.NOT_APPLIED,
         )
         self._outboxes: dict[Outbox, None] = {}

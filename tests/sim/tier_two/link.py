@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raftkv.errors import CorruptionError, PeerError
 from raftkv.pb import rpc_pb2
 from raftkv.raft import InstallSnapshot, Message
+from raftkv.raft.types import NodeId
 from raftkv.state.machine import verify_snapshot
-from raftkv.transport.events import PeerLoad
+from raftkv.transport.events import PeerCondition, PeerLoad
 from tests.sim.checkers import Violation
 from tests.sim.swarm import MS
 
@@ -66,6 +67,15 @@ class Link:
 
     def send_load(self, load: PeerLoad) -> None:
         """These members report no load, like those of the first releases."""
+
+    def send_condition(self, own: PeerCondition) -> None:
+        """Nor do they report their condition."""
+
+    def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool:
+        return False
+
+    def exchanged_bytes(self, node: NodeId) -> int:
+        return 0
 
     def set_peers(self, members: Sequence[rpc_pb2.Member]) -> None:
         self.peers = frozenset(member.ID for member in members)

@@ -1,0 +1,148 @@
+"""Decides whether this member *stands aside*: it refuses requests, so that its clients go to a member that can serve.
+
+Each member measures its *wait*, which is the longest of these times, whatever their cause:
+
+- since it has known of an entry that it has not applied;
+- since its oldest unanswered write was proposed;
+- since a write to its disk began, or since its process has had almost no processor.
+
+The leader reports its own wait. A follower stands aside if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
+the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
+leader never stands aside, and neither does the follower of a leader that is too old to report.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.node.health.health import HealthSample
+from raftkv.raft import Raft
+from raftkv.raft.types import NodeId
+from raftkv.transport.events import PeerCondition
+
+log = logging.getLogger("raftkv.node")
+
+PATIENCE_S: Final = 1.0
+PATIENCE_TIMEOUTS: Final = 3
+"""The patience is at least this many election timeouts, so that requests survive the failure of the leader."""
+START_S: Final = 5.0
+"""Time after its start in which a member may catch up, while requests wait."""
+WAIT_RATIO: Final = 3.0
+LEADER_WAIT_KEPT_S: Final = 3.0
+"""The leader reports its longest wait of this time, because the followers might meet the same obstacle later."""
+UNANSWERED_KEPT_S: Final = 2.0
+"""How long a member stands aside after an unanswered write. Only a new write can show that it has recovered."""
+MARK_EVERY_S: Final = 0.05
+MARKS_MAX: Final = 1200
+"""Older marks are dropped, so a wait for entries counts up to a minute or more."""
+
+
+class Serving:
+    """Compares this member's wait with that of its leader. Times leave out the stalls of this process.
+
+    Attributes:
+        reason: why this member stands aside; empty while it serves.
+        reports: the last report of each connected peer.
+        leader_wait_s: the wait to report; 0 unless this member leads.
+        patience_s: the longest wait with which this member serves; infinite if no other member would be better.
+    """
+
+    def __init__(self, raft: Raft, *, timeout_s: float) -> None:
+        self._raft = raft
+        self._patience_min_s = max(PATIENCE_S, PATIENCE_TIMEOUTS * timeout_s)
+        self._now_s = self._leader_waited_at = 0.0
+        self._unanswered_until = 0.0
+        self._has_caught_up = False
+        self._term = raft.term
+        self._marks: deque[tuple[int, float]] = deque(maxlen=MARKS_MAX)
+        """Indexes that are not applied yet, and since when each is known."""
+        self._listeners: list[Callable[[str], None]] = []
+        self.reason = ""
+        self.reports: dict[NodeId, PeerCondition] = {}
+        self.leader_wait_s = 0.0
+        self.patience_s = math.inf
+
+    @property
+    def refusal(self) -> str:
+        """The error text for clients; empty while this member serves. After `no leader`, etcd's client would give up
+        its watches and leases instead of moving them.
+        """
+        return self.reason and f"raftkv: use another member, because this one cannot serve: {self.reason}"
+
+    def subscribe(self, listener: Callable[[str], None]) -> None:
+        """Call `listener` with `refusal` whenever this member begins to stand aside."""
+        self._listeners.append(listener)
+
+    def received(self, report: PeerCondition) -> None:
+        self.reports[report.node] = report
+
+    def peer_lost(self, node: NodeId) -> None:
+        self.reports.pop(node, None)
+
+    def tick(
+        self, passed_s: float, signs: HealthSample, *, done_index: int, unanswered_s: float, round_trip_s: float
+    ) -> None:
+        """Decide again.
+
+        Args:
+            passed_s: time since the last call.
+            signs: the measurements of the watchdogs.
+            done_index: the last entry that is applied, or that is only held back because no request needs it.
+            unanswered_s: for how long the oldest write is overdue.
+            round_trip_s: the round trip to the leader.
+        """
+        raft = self._raft
+        self._now_s += passed_s
+        behind_s = self._behind_s(done_index)
+        if raft.leader == raft.node_id:
+            self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
+            return
+        self.leader_wait_s, self.patience_s = 0.0, math.inf
+        report = self.reports.get(raft.leader)
+        if report is not None and report.term == raft.term:
+            self.patience_s = max(self._patience_min_s, WAIT_RATIO * report.wait_s) + round_trip_s
+            self._has_caught_up |= done_index >= report.commit_index or self._now_s > START_S
+        if unanswered_s > self.patience_s:
+            self._unanswered_until = self._now_s + UNANSWERED_KEPT_S
+        waits = (
+            (signs.starved_s, "its process gets too little processor time"),
+            (signs.log_write_s, "its disk does not respond"),
+            (behind_s if self._has_caught_up else 0.0, "it is behind the other members"),
+            (math.inf if self._now_s < self._unanswered_until else 0.0, "its writes do not reach the leader"),
+        )
+        limit_s = self.patience_s / 2 if self.reason else self.patience_s
+        self._set_reason(next((reason for wait_s, reason in waits if wait_s > limit_s), ""))
+
+    def _behind_s(self, done_index: int) -> float:
+        raft, marks = self._raft, self._marks
+        if raft.term != self._term:  # The time of an election is nobody's fault.
+            self._term, self.leader_wait_s = raft.term, 0.0
+            marks.clear()
+        known_index = raft.last_index
+        if raft.leader != raft.node_id:
+            known_index = max([raft.commit_index, *(report.commit_index for report in self.reports.values())])
+        while marks and not done_index < marks[0][0] <= known_index:
+            marks.popleft()
+        last_index, last_s = marks[-1] if marks else (done_index, -math.inf)
+        if known_index > last_index and self._now_s - last_s >= MARK_EVERY_S:
+            marks.append((known_index, self._now_s))
+        return self._now_s - marks[0][1] if marks else 0.0
+
+    def _lead(self, wait_s: float) -> None:
+        if wait_s >= self.leader_wait_s or self._now_s - self._leader_waited_at > LEADER_WAIT_KEPT_S:
+            self.leader_wait_s, self._leader_waited_at = wait_s, self._now_s
+        self.patience_s, self._has_caught_up = math.inf, True
+        self._set_reason("")
+
+    def _set_reason(self, reason: str) -> None:
+        before, self.reason = self.reason, reason
+        if reason and not before:
+            log.warning("this member refuses requests, so that clients use another one: %s", reason)
+            for listener in self._listeners:
+                listener(self.refusal)
+        elif before and not reason:
+            log.info("this member accepts requests again")
