@@ -41,15 +41,14 @@ from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
-from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps
+from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
 
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
-MAP_STEP_BYTES = 1 << 20
 GROWTH_FACTOR = 2
 ROOM_SHARE_MIN = 1 / 8
-"""If less of the map is free, slow copies are aborted, so that it can grow before it is full."""
+"""If less of the map's spare room is left, slow copies are aborted, so that it can grow before it is full."""
 VIEWS_MAX = 64
 """Maximum number of open read transactions of other threads, for example to write snapshots."""
 VERSIONS_PER_PAGE_MIN = 36
@@ -148,14 +147,12 @@ class Environment:
         self._readers_changed = threading.Condition()
         data = path / DATA_FILE
         with lmdb_errors(f"open {data}"):
-            self._env = _open(path, _round_up(max(map_bytes, data.stat().st_size if data.exists() else 0)))
+            # LMDB enlarges a map that is smaller than the committed pages.
+            self._env = _open(path, round_up(spare_bytes(max(map_bytes, data.stat().st_size if data.exists() else 0))))
         try:
             with lmdb_errors(f"open {data}"):
                 self._check_length(data)
-                if GROWTH_FACTOR * self.committed_bytes > self.map_bytes:
-                    self._set_map(GROWTH_FACTOR * self.committed_bytes)
-                else:
-                    self._set_map(self.map_bytes)
+                self._set_map(max(self.map_bytes, self.committed_bytes + spare_bytes(self.committed_bytes)))
                 self._env.reader_check()
                 self.revisions = self._env.open_db(b"revisions")
                 # All values have the same size, but LMDB's option `dupfixed` is not set, because it saves no space
@@ -348,24 +345,27 @@ class Environment:
         )
 
     def grow(self) -> None:
-        """Double the maps. Waits for open readers. The caller must not have a write transaction open."""
+        """Enlarge the maps. Waits for open readers. The caller must not have a write transaction open."""
         with self._readers_changed:
             self._wait_for_readers()
-            self._set_map(GROWTH_FACTOR * self.map_bytes)
+            self._set_map(self.map_bytes + spare_bytes(self.map_bytes))
 
     def grow_if_half_full(self) -> bool:
-        """Enlarge the maps if that of the data file is half full and no read transaction is open. Never waits."""
+        """Enlarge the maps that have used half of their spare room, unless a read transaction is open. Never waits."""
         with self._readers_changed:
-            if self.room_bytes < ROOM_SHARE_MIN * self.map_bytes:
+            spare = spare_bytes(self.map_bytes)
+            is_half_full = GROWTH_FACTOR * self.room_bytes <= spare
+            is_index_tight = self.memory is not None and self.memory.needs_room()
+            if is_index_tight or self.room_bytes < ROOM_SHARE_MIN * spare:
                 self._abort_slow_copies()
-            if self._readers or GROWTH_FACTOR * self.room_bytes > self.map_bytes:
+            if self._readers or not (is_half_full or is_index_tight):
                 return False
-            self._set_map(GROWTH_FACTOR * self.map_bytes)
+            self._set_map(self.map_bytes + spare if is_half_full else self.map_bytes)
             return True
 
     def _set_map(self, size: int) -> None:
         """Set the size of the map. The file is enlarged first, so that no page can lie beyond its end."""
-        size = _round_up(size)
+        size = round_up(size)
         data = self.path / DATA_FILE
         try:
             if data.stat().st_size < size:
@@ -492,7 +492,3 @@ def _open(path: Path, map_bytes: int) -> lmdb.Environment:
             return env
         env.close()
         (path / LOCK_FILE).unlink(missing_ok=True)
-
-
-def _round_up(size: int) -> int:
-    return -(-size // MAP_STEP_BYTES) * MAP_STEP_BYTES

@@ -15,6 +15,7 @@ import lmdb
 
 from raftkv.disk import NO_SPACE
 from raftkv.errors import ConfigError, CorruptionError, DataDirError, DiskFullError, RaftkvError, StorageError
+from raftkv.state.mvcc.memory_maps import address_space_bytes
 
 READERS_MAX = 126
 """Size of LMDB's reader table, which cannot grow. Every open read transaction needs a slot in this table."""
@@ -94,6 +95,11 @@ class lmdb_errors:  # noqa: N801 - used like a function
             return CorruptionError(f"cannot {self._what}: {error}")
         if isinstance(error, lmdb.DiskError) or _means_no_space(str(error), self._place):
             return DiskFullError(f"cannot {self._what}: the disk is full ({error})")
+        if isinstance(error, lmdb.MemoryError) and (limit := address_space_bytes()):
+            return StorageError(
+                f"cannot {self._what}: the address space is limited to {limit >> 20:,} MiB, which is too little for "
+                "this database; raise `ulimit -v`, or LimitAS in the systemd unit"
+            )
         return StorageError(f"cannot {self._what}: {error}")
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Final
 from zlib import crc32
@@ -22,12 +22,13 @@ from raftkv.disk import disk_errors
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
-from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps
+from raftkv.state.mvcc.memory_maps import address_space_bytes, exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
 
 MAP_FACTOR: Final = 8
 """The map is this many times as large as the data. The index of empty values is three times as large as they are, and
-its free pages can double this, so the map of the data file is full first.
+its free pages can double this, so the map of the data file is full first. In a limited address space, the map
+follows the size of the index instead.
 """
 VERSION_BYTES: Final = 100
 """The space of one version of a key that has many, in pages that are half full."""
@@ -70,6 +71,8 @@ class MemoryIndex:
     def __init__(self, directory: Path, *, data_bytes: int) -> None:
         """Create an empty index for a data file of up to `data_bytes`. Nothing remains in `directory`."""
         self._txn: lmdb.Transaction[bytes] | None = None
+        self._data_bytes = data_bytes
+        self._is_tight = bool(address_space_bytes())
         with (
             disk_errors(f"cannot create the index in {directory}"),
             _nameless_files(directory) as path,
@@ -77,7 +80,7 @@ class MemoryIndex:
         ):
             self.env = lmdb.open(
                 str(path),
-                map_size=MAP_FACTOR * data_bytes,
+                map_size=round_up(spare_bytes(MAP_FACTOR * data_bytes)),
                 max_dbs=3,
                 max_readers=READERS_MAX,
                 subdir=False,
@@ -125,13 +128,29 @@ class MemoryIndex:
 
     def grow_for(self, data_bytes: int) -> None:
         """Make the map large enough for a data file of this size. No reader may be open, and no cursor in use."""
-        if MAP_FACTOR * data_bytes > self.env.info()["map_size"]:
+        self._data_bytes = data_bytes
+        if self.needs_room():
+            size = self._needed_bytes(spare_share=1.0)
             self.commit()
-            self.env.set_mapsize(MAP_FACTOR * data_bytes)
+            self.env.set_mapsize(size)
             exclude_from_core_dumps(_MAP_NAME)
+
+    def needs_room(self) -> bool:
+        return self._needed_bytes(spare_share=0.5) > self.env.info()["map_size"]
+
+    def _needed_bytes(self, *, spare_share: float) -> int:
+        ample = MAP_FACTOR * self._data_bytes
+        if not self._is_tight:
+            return ample
+        with self.env.begin() if self._txn is None else nullcontext(self._txn) as txn:
+            # A transaction can copy every page, and the estimate can be too low.
+            used = self.env.info()["last_pgno"] * self.env.stat()["psize"] + 2 * self.estimate_bytes(txn)
+        return min(ample, round_up(used + int(spare_share * spare_bytes(ample))))
 
     def add(self, short: list[Pair], long: list[Pair]) -> int:
         """Add the results of `entries_of`. Returns the change of the set hash of `long_order`."""
+        if self._is_tight:
+            self.grow_for(self._data_bytes)
         txn = self.txn
         with txn.cursor(self.index) as cursor:
             cursor.putmulti(short)
