@@ -171,8 +171,8 @@ async def test_a_slow_snapshot_does_not_cost_another_follower_its_entries(member
     for number in range(10):
         await leader.put(b"%d" % number, bytes(500))
     kept = kept_log.KeptLog(leader.raft, leader.path, bytes_retained=0, failed=pytest.fail, send=leader.link.send)
-    kept.surplus_index = last = leader.raft.applied_index
+    last = leader.raft.applied_index
 
-    kept.compact(snapshot_indexes=[last - 8, last - 2], state_bytes=3000)
+    kept.compact(last, snapshot_indexes=[last - 8, last - 2], state_bytes=3000)
 
     assert leader.raft.first_index == last - 1
