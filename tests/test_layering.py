@@ -38,6 +38,7 @@ ROWS: dict[int, set[str]] = {
     1: {
         "disk",
         "durations",
+        "system",
         "version",
         "state.auth",
         "net.endpoints",

@@ -37,7 +37,6 @@ from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.node.snapshots import empty_directory
 from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
-from raftkv.server.background.memory import LongCollections
 from raftkv.server.background.only_voter import STARTING, must_wait
 from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
@@ -67,6 +66,7 @@ from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
 from raftkv.storage.files import PinnedFiles
 from raftkv.storage.peer_records import peer_urls_of
 from raftkv.storage.refusal import record_refusal
+from raftkv.system.allocator import LongCollections
 from raftkv.transport import PeerTransport
 from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR

@@ -19,7 +19,6 @@ import uvloop
 
 from raftkv.config import ServerConfig
 from raftkv.server import Answers, Server, Sources
-from raftkv.server.background.memory import give_large_blocks_back
 from raftkv.server.gateway import Probes, client_answer, metrics_answer
 from raftkv.server.metrics import Metrics
 from raftkv.server.page import with_page
@@ -30,6 +29,7 @@ from raftkv.startup.opening import start_server
 from raftkv.startup.promotion import vote_when_ready
 from raftkv.startup.rebuilding import REPAIRABLE, rebuilt
 from raftkv.startup.systemd import Systemd
+from raftkv.system.allocator import give_large_blocks_back
 from raftkv.version import ETCD_API_VERSION, __version__
 
 log = logging.getLogger("raftkv")

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from raftkv.server.background.memory import FREEZES_MAX, LongCollections
+from raftkv.system.allocator import FREEZES_MAX, LongCollections
 
 
 @pytest.fixture

@@ -13,7 +13,6 @@ from raftkv.pb import paths, rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.server.background.compaction import keep_compacting
 from raftkv.server.background.corruption import CorruptionCheck
-from raftkv.server.background.memory import keep_giving_back
 from raftkv.server.background.only_voter import confirm_only_voter
 from raftkv.server.background.outvoted import leave_when_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
@@ -25,6 +24,7 @@ from raftkv.server.membership import (
 )
 from raftkv.server.parts import Parts
 from raftkv.server.services.all_services import AllServices
+from raftkv.system.allocator import keep_giving_back
 from raftkv.transport.peer_calls import ask_for_hash
 
 PINNED_LOOK_S = 0.5

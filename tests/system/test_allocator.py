@@ -1,4 +1,4 @@
-"""`background.memory`: memory for messages of medium size is reused."""
+"""`system.allocator`: memory for messages of medium size is reused."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 PROGRAM = """
 from resource import RUSAGE_SELF, getrusage
-from raftkv.server.background.memory import give_large_blocks_back
+from raftkv.system.allocator import give_large_blocks_back
 
 def use_four_megabytes():
     blocks = [bytes(100_000) for _ in range(40)]

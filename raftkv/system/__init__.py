@@ -1,0 +1,1 @@
+"""What raftkv needs from the operating system. These modules know nothing of Raft or of keys."""
