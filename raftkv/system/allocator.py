@@ -21,6 +21,8 @@ from typing import Any, Final
 
 M_TRIM_THRESHOLD: Final = -1
 """Number of the mallopt(3) parameter that says how much free memory glibc keeps at the end of the heap."""
+M_TOP_PAD: Final = -2
+"""Number of the mallopt(3) parameter for the free memory that glibc leaves when it shrinks a heap."""
 M_MMAP_THRESHOLD: Final = -3
 """Number of the mallopt(3) parameter for the size of the smallest block that glibc allocates with mmap."""
 LARGE_BYTES: Final = 1 << 20
@@ -39,10 +41,20 @@ class _Usage(ctypes.Structure):
 
 def give_large_blocks_back() -> None:
     """Make glibc return large blocks as soon as they are freed. By default, it can keep blocks of up to 32 MiB."""
-    set_option = getattr(ctypes.CDLL(None), "mallopt", None)
-    if set_option is not None:
-        set_option(M_MMAP_THRESHOLD, LARGE_BYTES)
-        set_option(M_TRIM_THRESHOLD, KEPT_BYTES)
+    _set_options({M_MMAP_THRESHOLD: LARGE_BYTES, M_TRIM_THRESHOLD: KEPT_BYTES})
+
+
+def reuse_large_blocks() -> None:
+    """Make glibc keep freed blocks of up to 32 MiB, its maximum. This suits a process that copies many of them, because
+    each page of a new block costs a page fault.
+    """
+    _set_options({M_MMAP_THRESHOLD: 32 << 20, M_TRIM_THRESHOLD: 256 << 20, M_TOP_PAD: 64 << 20})
+
+
+def _set_options(options: dict[int, int]) -> None:
+    if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
+        for number, value in options.items():
+            set_option(number, value)
 
 
 async def keep_giving_back() -> None:

@@ -20,6 +20,7 @@ from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup, takes
 from raftkv.cli.options import Duration, Settings, flag, wants_json
 from raftkv.cli.units import parse_size
+from raftkv.system.allocator import reuse_large_blocks
 
 if TYPE_CHECKING:
     from raftkv.backup.archive import Span
@@ -130,6 +131,7 @@ def run(
         signal.signal(number, end)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})  # `raftkv.embedded.backup` holds it back until now.
     with suppress(KeyboardInterrupt):
+        reuse_large_blocks()
         process.run(archive, partial(caller_of, settings), Path(work_dir), options, board)
     logging.getLogger("raftkv.backup").info("stopped")
 
