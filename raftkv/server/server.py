@@ -243,6 +243,7 @@ class Server:
             election_timeout_s=config.election_timeout_ms / 1000,
         )
         self._opened.push_async_callback(self._transport.close)
+        self.node.lease_clock.peer_clocks_ms = self._transport.wall_clocks_ms
         profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
         versions = ClusterVersion(
             self.node,
