@@ -13,7 +13,7 @@ class NodeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "pacing", "lags", "backups")
+    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "outvoted", "pacing", "lags", "backups")
     class LagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +51,7 @@ class NodeReport(_message.Message):
     SPARES_FIELD_NUMBER: _ClassVar[int]
     REFUSALS_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
+    OUTVOTED_FIELD_NUMBER: _ClassVar[int]
     PACING_FIELD_NUMBER: _ClassVar[int]
     LAGS_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_FIELD_NUMBER: _ClassVar[int]
@@ -84,10 +85,11 @@ class NodeReport(_message.Message):
     spares: Spares
     refusals: _containers.RepeatedCompositeFieldContainer[Refusal]
     held: str
+    outvoted: _containers.RepeatedScalarFieldContainer[int]
     pacing: Pacing
     lags: _containers.ScalarMap[int, float]
     backups: _containers.RepeatedCompositeFieldContainer[_backup_pb2.Status]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Mapping[int, float]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Mapping[int, float]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
 
 class Pacing(_message.Message):
     __slots__ = ("backlog", "is_left_behind", "slowed", "is_refusing", "applying")
@@ -214,7 +216,7 @@ class Settings(_message.Message):
     def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ...) -> None: ...
 
 class Storage(_message.Message):
-    __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside")
+    __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes")
     DISK_FIELD_NUMBER: _ClassVar[int]
     FILE_SYSTEM_FIELD_NUMBER: _ClassVar[int]
     FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -225,6 +227,10 @@ class Storage(_message.Message):
     LOG_SYNCS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_SHARE_FIELD_NUMBER: _ClassVar[int]
     SET_ASIDE_FIELD_NUMBER: _ClassVar[int]
+    OWN_QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
+    INDEX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OWN_MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     disk: str
     file_system: str
     free_bytes: int
@@ -235,7 +241,11 @@ class Storage(_message.Message):
     log_syncs: Times
     history_share: float
     set_aside: _containers.RepeatedCompositeFieldContainer[SetAside]
-    def __init__(self, disk: _Optional[str] = ..., file_system: _Optional[str] = ..., free_bytes: _Optional[int] = ..., total_bytes: _Optional[int] = ..., database_bytes: _Optional[int] = ..., database_bytes_in_use: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., log_syncs: _Optional[_Union[Times, _Mapping]] = ..., history_share: _Optional[float] = ..., set_aside: _Optional[_Iterable[_Union[SetAside, _Mapping]]] = ...) -> None: ...
+    own_quota_bytes: int
+    index_bytes: int
+    memory_bytes: int
+    own_memory_bytes: int
+    def __init__(self, disk: _Optional[str] = ..., file_system: _Optional[str] = ..., free_bytes: _Optional[int] = ..., total_bytes: _Optional[int] = ..., database_bytes: _Optional[int] = ..., database_bytes_in_use: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., log_syncs: _Optional[_Union[Times, _Mapping]] = ..., history_share: _Optional[float] = ..., set_aside: _Optional[_Iterable[_Union[SetAside, _Mapping]]] = ..., own_quota_bytes: _Optional[int] = ..., index_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., own_memory_bytes: _Optional[int] = ...) -> None: ...
 
 class SetAside(_message.Message):
     __slots__ = ("path", "bytes", "reason")

@@ -6,9 +6,11 @@
                      ▼
              members that differ from the majority get the alarm.
 
-A hash counts as correct if more than half of all members have it. If the hashes differ and none has such a majority,
-every compared member gets the alarm. As in etcd, the cluster then refuses writes but answers reads, until the member is
-replaced or the alarm disarmed.
+A hash counts as correct if a quorum of the voters has it. If the hashes differ and none has a quorum, every compared
+member gets the alarm. It ends when the member is replaced, has the correct hash in a later round, or is disarmed.
+
+While the voters without an alarm form a quorum, they go on serving, and only the members with an alarm refuse writes.
+These also give up the leadership, so that they send no snapshots. Otherwise, all members refuse writes, as in etcd.
 
 A member is left out of a round if it does not respond, does not apply the revision in time, or has compacted further
 than the leader.
@@ -24,13 +26,15 @@ from dataclasses import dataclass
 
 from raftkv.errors import DataLoss, FutureRevision, RequestError
 from raftkv.node import Node
+from raftkv.node.membership.transfer import step_down
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
-from raftkv.raft.quorum import majority
-from raftkv.raft.types import NodeId
+from raftkv.raft.quorum import has_quorum
+from raftkv.raft.types import Membership, NodeId
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.auth import THE_NODE
+from raftkv.state.machine import Alarms
 
 log = logging.getLogger("raftkv.server")
 
@@ -40,6 +44,7 @@ ASK_AGAIN_S = 0.2
 CATCH_UP_S = 10.0
 """Time for a slow member to reach the revision at which the members' data is compared."""
 CHANGE_S = 5.0
+LOOK_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +66,37 @@ Ask = Callable[[NodeId, int, float], Awaitable[rpc_pb2.HashKVResponse]]
 """Asks a member for the hash of its data at a revision, with a time limit in seconds (RPC HashKV)."""
 
 
-def suspects(findings: Mapping[NodeId, Finding], members: int) -> set[NodeId]:
-    """Return the members whose data might be wrong. `members` is the number of members in the cluster."""
+def outvoted(alarms: Alarms, membership: Membership) -> set[NodeId]:
+    """Return the members whose data was found to differ, if the other voters form a quorum."""
+    found = {one.member for one in alarms if one.kind == rpc_pb2.CORRUPT and one.by_itself}
+    return found if found and membership.voters and has_quorum(membership, set(membership.members) - found) else set()
+
+
+def binding(alarms: Alarms, node: Node) -> Alarms:
+    """Return the alarms that this node obeys: all except the CORRUPT alarms of other members that are outvoted."""
+    if not alarms:
+        return alarms
+    others = outvoted(alarms, node.raft.membership) - {node.raft.node_id}
+    return tuple(one for one in alarms if one.kind != rpc_pb2.CORRUPT or one.member not in others)
+
+
+async def follow_while_outvoted(node: Node, alarms: Callable[[], Alarms]) -> None:
+    """Transfer the leadership whenever this node leads although its data is wrong."""
+    while True:
+        await asyncio.sleep(LOOK_S)
+        if node.raft.node_id in outvoted(alarms(), node.raft.membership):
+            await step_down(node, timeout_s=CHANGE_S)
+
+
+def confirmed(findings: Mapping[NodeId, Finding], membership: Membership) -> set[NodeId]:
+    """Return the members that have the same hash as a quorum."""
+    hashes = (one for one in findings.values() if isinstance(one, Hash))
+    groups = ({node for node, finding in findings.items() if finding == one} for one in hashes)
+    return next((group for group in groups if has_quorum(membership, group)), set())
+
+
+def suspects(findings: Mapping[NodeId, Finding], membership: Membership) -> set[NodeId]:
+    """Return the members whose data might be wrong."""
     damaged = {node for node, finding in findings.items() if isinstance(finding, Damaged)}
     hashes = {node: finding for node, finding in findings.items() if isinstance(finding, Hash)}
     if not hashes:
@@ -72,12 +106,9 @@ def suspects(findings: Mapping[NodeId, Finding], members: int) -> set[NodeId]:
     sizes = Counter(found.at for found in hashes.values())
     place = max(sizes, key=lambda at: (sizes[at], at))
     compared = {node: found.number for node, found in hashes.items() if found.at == place}
-    counts = Counter(compared.values())
-    if len(counts) == 1:
+    if len(set(compared.values())) == 1:
         return damaged
-    number, count = counts.most_common(1)[0]
-    has_majority = count >= majority(members)
-    return damaged | {node for node, found in compared.items() if not has_majority or found != number}
+    return damaged | (compared.keys() - confirmed(findings, membership))
 
 
 class CorruptionCheck:
@@ -105,21 +136,29 @@ class CorruptionCheck:
         Raises:
             RequestError: the current revision is unknown, or the alarm cannot be raised.
         """
-        revision, compact_revision = await self._node.read(
-            lambda machine: (machine.revision, machine.compact_revision), timeout_s=CATCH_UP_S
+        revision, compact_revision, alarms = await self._node.read(
+            lambda machine: (machine.revision, machine.compact_revision, machine.records.alarms), timeout_s=CATCH_UP_S
         )
         if revision <= compact_revision:
             revision = 0  # Members of older releases reject the number of the compact revision, but accept 0.
         members = [member.ID for member in self._node.members]
         answers = await asyncio.gather(*(self._find(member, revision) for member in members))
         findings = {member: found for member, found in zip(members, answers, strict=True) if found is not None}
-        found = suspects(findings, len(members))
+        found = suspects(findings, self._node.raft.membership)
         for member in sorted(found):
             log.critical("the data of %s differs from that of the other members", self._node.name_of(member))
-            request = rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, memberID=member, alarm=rpc_pb2.CORRUPT)
-            command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
-            await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
+            await self._change_alarm(member, rpc_pb2.AlarmRequest.ACTIVATE)
+        right = confirmed(findings, self._node.raft.membership)
+        for alarm in alarms:
+            if alarm.kind == rpc_pb2.CORRUPT and alarm.by_itself and alarm.member in right:
+                log.info("the data of %s matches that of a quorum", self._node.name_of(alarm.member))
+                await self._change_alarm(alarm.member, rpc_pb2.AlarmRequest.DEACTIVATE)
         return found
+
+    async def _change_alarm(self, member: NodeId, action: rpc_pb2.AlarmRequest.AlarmAction) -> None:
+        request = rpc_pb2.AlarmRequest(action=action, memberID=member, alarm=rpc_pb2.CORRUPT)
+        command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
+        await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
 
     async def _find(self, member: NodeId, revision: int) -> Finding | None:
         """Return a member's hash, `Damaged` if it has found damage, or None if it cannot be compared now."""

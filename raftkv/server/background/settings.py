@@ -11,13 +11,17 @@ from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsResponse
+from raftkv.raft.quorum import has_quorum
+from raftkv.raft.types import Membership
 from raftkv.server.background.versions import ClusterVersion
+from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
 from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
 LOOK_S: Final = 0.2
+CONSENT_LOOK_S: Final = 1.0
 SUBMIT_S: Final = 5.0
 
 
@@ -27,7 +31,7 @@ def settings_in(config: ServerConfig) -> ClusterSettings:
     return ClusterSettings(voters=config.voters, replace_after_ms=None if after_s is None else round(after_s * 1000))
 
 
-async def set_first(node: Node, versions: ClusterVersion, config: ServerConfig) -> None:
+async def set_first(node: Node, versions: ClusterVersion, profiles: Profiles, config: ServerConfig) -> None:
     """Wait until all members support cluster settings, then store the settings that the cluster does not have yet."""
     wanted = settings_in(config)
     if not wanted.ListFields():
@@ -37,6 +41,8 @@ async def set_first(node: Node, versions: ClusterVersion, config: ServerConfig) 
     while not node.stopped.done():
         if versions.present >= SELF_REPAIR:
             try:
+                if wanted.voters:
+                    await _wait_for_consent(node, profiles, wanted.voters)
                 (answer,) = await node.submit(commands, 1, caller=THE_NODE, timeout_s=SUBMIT_S)
             except RequestError as error:
                 log.debug("the cluster settings cannot be written yet: %s", error)
@@ -44,6 +50,21 @@ async def set_first(node: Node, versions: ClusterVersion, config: ServerConfig) 
                 _warn_of_others(wanted, answer)
                 return
         await asyncio.sleep(LOOK_S)
+
+
+async def _wait_for_consent(node: Node, profiles: Profiles, voters: int) -> None:
+    """Wait while `--voters` would take the votes of members, and no quorum has this flag. Raises RequestError."""
+
+    def is_held(settings: ClusterSettings, membership: Membership) -> bool:
+        agreeing = {node.raft.node_id, *(peer for peer, one in profiles.peers().items() if one.voters == voters)}
+        return not (settings.HasField("voters") or voters >= len(membership.voters) or has_quorum(membership, agreeing))
+
+    has_warned = False
+    while is_held(*await node.read(lambda one: (one.records.settings, one.membership), timeout_s=SUBMIT_S)):
+        if not has_warned:
+            log.warning("--voters %d would demote voters, so it waits until a quorum of them has this flag", voters)
+        has_warned = True
+        await asyncio.sleep(CONSENT_LOOK_S)
 
 
 def _warn_of_others(wanted: ClusterSettings, answer: SettingsResponse | RequestError) -> None:

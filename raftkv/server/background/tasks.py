@@ -12,7 +12,7 @@ from raftkv.errors import NO_LEADER, Outcome, Unavailable
 from raftkv.pb import paths, rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.server.background.compaction import keep_compacting
-from raftkv.server.background.corruption import CorruptionCheck
+from raftkv.server.background.corruption import CorruptionCheck, follow_while_outvoted
 from raftkv.server.background.only_voter import confirm_only_voter
 from raftkv.server.background.outvoted import leave_when_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
@@ -24,6 +24,7 @@ from raftkv.server.membership import (
 )
 from raftkv.server.parts import Parts
 from raftkv.server.services.all_services import AllServices
+from raftkv.state.auth.tokens import USES_TOLD_IN_A_TTL
 from raftkv.system.allocator import keep_giving_back
 from raftkv.transport.peer_calls import ask_for_hash
 
@@ -57,7 +58,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "space", _space_alarm(parts).run()
     yield "versions", parts.versions.run()
     yield "voters", parts.voters.run()
-    yield "settings", set_first(node, parts.versions, config)
+    yield "settings", set_first(node, parts.versions, parts.profiles, config)
     yield "tie-breaker", parts.tie_breaker.run(node, parts.members)
     renewing = parts.tie_breaker.keep_current(
         node, parts.members, may_renew=lambda: config.force_new_cluster or _all_connected(parts)
@@ -66,10 +67,17 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "memory", keep_giving_back()
     if config.auto_rebuild:
         yield "outvoted", leave_when_outvoted(node, lambda: machine.records.alarms, lambda: connected_peers(transport))
-    yield "tokens", tell_of_tokens(node, services.gate.take_used, token_ttl_s=config.auth_token_ttl_s)
+    own_ms = 1000 * config.auth_token_ttl_s / USES_TOLD_IN_A_TTL
+    yield (
+        "tokens",
+        tell_of_tokens(
+            node, services.gate.take_used, every_ms=lambda: min(own_ms, machine.records.tokens.clock_every_ms)
+        ),
+    )
     yield "users", services.gate.keep_users_fresh()
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
+    yield "corrupt-leader", follow_while_outvoted(node, lambda: machine.records.alarms)
     machine.has_spare_space = lambda: parts.capacity.has_spare_space
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.capacity)
 

@@ -11,26 +11,29 @@ from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.state.auth import THE_NODE
-from raftkv.state.auth.tokens import USES_TOLD_IN_A_TTL
 
 log = logging.getLogger("raftkv.server")
 
+LOOK_S: Final = 1.0
 TELL_S: Final = 5.0
 DIGESTS_MAX: Final = 10_000
 """Maximum number of login tokens that a node reports as used in one log entry."""
 
 
-async def tell_of_tokens(node: Node, take_used: Callable[[], list[bytes]], *, token_ttl_s: float) -> None:
+async def tell_of_tokens(node: Node, take_used: Callable[[], list[bytes]], *, every_ms: Callable[[], float]) -> None:
     """Regularly report the login tokens that clients have used at this node, until the task is cancelled.
 
     Args:
         node: this node.
         take_used: returns the digests of the tokens used since the last call.
-        token_ttl_s: lifetime of a token after its last use.
+        every_ms: returns the interval, which shrinks if another member issues tokens with a shorter TTL.
     """
     used: dict[bytes, None] = {}
     while True:
-        await asyncio.sleep(token_ttl_s / USES_TOLD_IN_A_TTL)
+        waited_s = 0.0
+        while (step_s := min(LOOK_S, max(1.0, every_ms()) / 1000 - waited_s)) > 0:
+            await asyncio.sleep(step_s)
+            waited_s += step_s
         used |= dict.fromkeys(take_used())
         waiting = list(used)
         for first in range(0, len(waiting), DIGESTS_MAX):

@@ -41,7 +41,9 @@ class Limits:
     is_full: Callable[[int], bool] = lambda _: False
     """See `Capacity.is_full`."""
     alarms: Callable[[], Alarms] = tuple
-    """Returns the active alarms of all members, according to this node's applied state."""
+    """Returns the alarms that this node obeys, according to its applied state."""
+    is_outvoted: Callable[[], bool] = lambda: False
+    """Returns whether this node's data is wrong, while a quorum of the others serves."""
     is_undecided: Callable[[int], bool] = lambda _: False
     """Returns whether this node does not know yet if all members support a cluster version."""
 
@@ -109,9 +111,9 @@ class Limits:
             raise ResourceExhausted(NO_SPACE)
 
     def check_sound(self) -> None:
-        """Raises DataLoss if the data of a member differs from that of the others."""
+        """Raises DataLoss if the data of a member differs from that of the others; Unavailable if those still serve."""
         if self._is_on(rpc_pb2.CORRUPT):
-            raise DataLoss(CORRUPT)
+            raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED) if self.is_outvoted() else DataLoss(CORRUPT)
 
     def _is_on(self, kind: int) -> bool:
         return any(alarm.kind == kind for alarm in self.alarms())

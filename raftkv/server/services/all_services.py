@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from raftkv.pb import paths
 from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
+from raftkv.server.background.corruption import binding, outvoted
 from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.calls.limits import Limits
@@ -61,7 +62,8 @@ class AllServices:
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
             is_full=parts.capacity.is_full,
-            alarms=lambda: machine.records.alarms,
+            alarms=lambda: binding(machine.records.alarms, node),
+            is_outvoted=lambda: node.raft.node_id in outvoted(machine.records.alarms, node.raft.membership),
             is_undecided=parts.versions.is_undecided,
         )
         maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=lambda: parts.capacity.quota_bytes)
@@ -159,5 +161,7 @@ def _report_service(parts: Parts, watches: WatchService, backups: BackupService)
         voters=parts.voters.watch,
         tie_breaker_refusal=lambda: parts.tie_breaker.refusal,
         guard=parts.guard,
+        profiles=parts.profiles,
+        capacity=parts.capacity,
         backups=backups,
     )

@@ -24,12 +24,16 @@ from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.pb import paths, report_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
+from raftkv.server.background.compaction import Retention
+from raftkv.server.background.corruption import outvoted
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
+from raftkv.server.capacity import Capacity
 from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
+from raftkv.server.profiles import Profiles
 from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
@@ -70,6 +74,8 @@ class ReportService:
         tie_breaker_refusal: Callable[[], str],
         guard: LineageGuard,
         backups: BackupService,
+        profiles: Profiles,
+        capacity: Capacity,
     ) -> None:
         self._node = node
         self._config = config
@@ -83,6 +89,8 @@ class ReportService:
         self._tie_breaker_refusal = tie_breaker_refusal
         self._guard = guard
         self._backups = backups
+        self._profiles = profiles
+        self._capacity = capacity
         self._started_at = time.time()
         self._machine_id = machine_id()
         self._disk = disk_of(config.data_dir)
@@ -116,6 +124,7 @@ class ReportService:
             severity=node.health.severity.name.lower(),
             reasons=node.health.reasons,
             alarms=[one.message() for one in self._machine.records.alarms],
+            outvoted=sorted(outvoted(self._machine.records.alarms, membership)),
             links=self._links(),
             machine=report_pb2.Machine(
                 id=self._machine_id,
@@ -128,7 +137,7 @@ class ReportService:
                 heartbeat_interval=self._config.heartbeat_interval_ms / 1000,
                 election_timeout=self._config.election_timeout_ms / 1000,
                 drills=self._config.enable_drills,
-                compacts=self._config.limit_history or self._config.has_retention,
+                compacts=Retention.of(self._profiles) != Retention(),
             ),
             storage=self._storage(await self._history.look()),
             certificates=self._certificates.now(),
@@ -174,7 +183,11 @@ class ReportService:
             total_bytes=self._disk.total_bytes,
             database_bytes=machine.bytes_on_disk,
             database_bytes_in_use=machine.bytes_in_use,
-            quota_bytes=self._config.quota_backend_bytes,
+            quota_bytes=self._capacity.quota_bytes,
+            own_quota_bytes=self._config.quota_backend_bytes,
+            index_bytes=machine.index_bytes,
+            memory_bytes=self._capacity.memory_bytes,
+            own_memory_bytes=self._profiles.own().memory_bytes,
             history_share=history_share,
             set_aside=[
                 report_pb2.SetAside(path=str(one.path.absolute()), bytes=one.bytes_on_disk, reason=one.reason)

@@ -1,7 +1,8 @@
 """Alarms: problems of one member that affect the whole cluster. They are raised and cleared through the log.
 
     NOSPACE   the database exceeds the cluster's limit: the cluster rejects writes that add data
-    CORRUPT   a member's data differs from that of the others: the cluster rejects all writes
+    CORRUPT   a member's data differs from that of the others: it rejects all writes, and so do the others unless
+              they form a quorum
 
 All alarms share one record. `raftkv.server` detects the problems, raises the alarms, and rejects requests.
 """

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from raftkv.errors import NO_LEADER, Unavailable
 from raftkv.pb import store_pb2
 from raftkv.server.background.tokens import tell_of_tokens
@@ -32,8 +34,20 @@ async def test_the_use_of_a_token_is_reported_again_if_there_was_no_leader() -> 
     node, used = Node(), [[b"token"]]
 
     telling = asyncio.create_task(
-        tell_of_tokens(node, lambda: used.pop() if used else [], token_ttl_s=0.04)  # type: ignore[arg-type]
+        tell_of_tokens(node, lambda: used.pop() if used else [], every_ms=lambda: 10)  # type: ignore[arg-type]
     )
 
     await eventually(lambda: node.told == [b"token"])
+    telling.cancel()
+
+
+async def test_a_member_with_a_long_ttl_reports_the_short_tokens_of_others_in_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("raftkv.server.background.tokens.LOOK_S", 0.01)
+    node, intervals_ms = Node(), iter([3_600_000])
+
+    telling = asyncio.create_task(tell_of_tokens(node, lambda: [b"token"], every_ms=lambda: next(intervals_ms, 10)))
+
+    await eventually(lambda: node.told)
     telling.cancel()

@@ -12,12 +12,14 @@ from pathlib import Path
 import grpc
 import pytest
 
+import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.corruption import Damaged, Hash, suspects
 from raftkv.state.mvcc.compaction_round import OBSOLETE
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
+from tests.raft.cluster import voters
 from tests.server.beside_etcd import put_op, range_op
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
@@ -361,7 +363,7 @@ def test_a_node_with_different_data_is_found_and_copies_the_data_of_the_others()
             api.close()
 
 
-def test_a_node_with_different_data_is_found_and_blocks_writes() -> None:
+def test_a_node_with_different_data_refuses_writes_while_the_others_serve() -> None:
     flags = ("--corrupt-check-time", "1s", "--auto-rebuild=false")
     with LocalCluster.temporary(nodes=3, proxy=False, flags=flags) as cluster:
         cluster.start()
@@ -380,16 +382,19 @@ def test_a_node_with_different_data_is_found_and_blocks_writes() -> None:
         wait_for(
             lambda: [(one.memberID, one.alarm) for one in alarm(apis["n1"]).alarms] == raised, timeout_s=PATIENCE_S
         )
-        assert apis["n1"].put(b"k", b"v") == CORRUPT_CLUSTER
         assert apis["n1"].get(b"k").kvs[0].value == b"right"
+        assert alarm(apis["n3"]).alarms
+        assert apis["n3"].put(b"other", b"v") == Failed("UNAVAILABLE", "etcdserver: corrupt cluster")
+        assert not isinstance(apis["n1"].put(b"other", b"v"), Failed)
+        with raftkv.connect([cluster.endpoint("n3"), cluster.endpoint("n1")], timeout=PATIENCE_S) as kv:
+            kv.put("other", "through the next member")
 
         removed = rpc_pb2.MemberRemoveRequest(ID=wrong)
         wait_for(
             lambda: not isinstance(apis["n1"].call("etcdserverpb.Cluster", "MemberRemove", removed), Failed),
             timeout_s=PATIENCE_S,
         )
-        wait_for(lambda: not isinstance(apis["n1"].put(b"k", b"v"), Failed), timeout_s=PATIENCE_S)
-        assert not alarm(apis["n1"]).alarms
+        wait_for(lambda: not alarm(apis["n1"]).alarms, timeout_s=PATIENCE_S)
         for api in apis.values():
             api.close()
 
@@ -417,4 +422,4 @@ def test_a_node_with_different_data_is_found_and_blocks_writes() -> None:
     ],
 )
 def test_the_node_whose_data_differs_from_the_majority_is_suspected(findings, members, expected) -> None:
-    assert suspects(findings, members) == expected
+    assert suspects(findings, voters(*range(1, members + 1))) == expected

@@ -1,0 +1,53 @@
+"""Wrong data on a minority does not stop the others."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from raftkv.errors import Unavailable
+from raftkv.pb import rpc_pb2
+from raftkv.server.background import corruption
+from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, follow_while_outvoted, suspects
+from raftkv.state.machine.alarms import Alarm
+from tests.node.support import STILL, cluster
+from tests.raft.cluster import voters
+from tests.support import eventually
+
+
+def test_spares_that_are_down_make_no_healthy_voter_a_suspect() -> None:
+    findings = {1: Hash(7, (9, -1)), 2: Hash(7, (9, -1)), 3: Hash(8, (9, -1))}
+
+    assert suspects(findings, voters(1, 2, 3, learners=[4, 5])) == {3}
+
+
+async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: Path) -> None:
+    async with cluster(tmp_path, config=STILL) as members:
+        leader, hashes = members[1], {1: 7, 3: 8}
+
+        async def ask(member: int, *_: float) -> rpc_pb2.HashKVResponse:
+            if member not in hashes:
+                raise Unavailable("it is down")
+            header = rpc_pb2.ResponseHeader(member_id=member, cluster_id=leader.node.cluster_id)
+            return rpc_pb2.HashKVResponse(header=header, hash=hashes[member])
+
+        async def refusing() -> list[int]:
+            await CorruptionCheck(leader.node, interval_s=0, ask=ask).check()
+            return [number for number, one in members.items() if binding(leader.machine.records.alarms, one.node)]
+
+        assert await refusing() == [1, 2, 3]
+        hashes[2] = 7
+        assert await refusing() == [3]
+
+
+async def test_a_leader_with_wrong_data_hands_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(corruption, "LOOK_S", 0.01)
+    async with cluster(tmp_path, config=STILL) as members:
+        alarms = (Alarm(rpc_pb2.CORRUPT, 1, by_itself=True),)
+
+        following = asyncio.create_task(follow_while_outvoted(members[1].node, lambda: alarms))
+
+        await eventually(lambda: members[1].raft.leader in (2, 3))
+        following.cancel()
