@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy, replacement
+from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.symptoms import lag_with_cause
@@ -20,7 +21,7 @@ ROUND_TRIPS_A_TIMEOUT: Final = 10
 ROUND_TRIP_MIN_S: Final = 0.001
 """Round trips shorter than this are never a problem."""
 NOSPACE_ENDS_AT: Final = 0.9
-"""Fraction of its quota below which a member clears its NOSPACE alarm; see `raftkv.server.background.space`."""
+"""Fraction of its quota below which the leader clears the NOSPACE alarm; see `raftkv.server.background.space`."""
 
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
@@ -103,11 +104,12 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
                 check="alarm", level=Level.CRITICAL, what=f"NOSPACE: {what}", why="all members refuse puts", mend=mend
             )
         elif kind == rpc_pb2.CORRUPT:
+            is_alone = any(node in report.outvoted for report in cluster.reports)
             yield Finding(
                 check="alarm",
                 level=Level.CRITICAL,
                 what=f"CORRUPT: the data of {name} differs from the data of the majority",
-                why="all members refuse writes",
+                why=f"{name} refuses writes, and its reads can be wrong" if is_alone else "all members refuse writes",
                 mend=replacement(cluster, node),
             )
 
@@ -122,6 +124,10 @@ def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
         for report in cluster.reports
     )
     is_unknown = member is not None and member.report is None and (member.is_heard or member.trouble == OLDER)
+    if not is_any_full and any(
+        memory_share(one, one.storage.memory_bytes) >= NOSPACE_ENDS_AT for one in cluster.reports
+    ):
+        return "a larger index would not fit into the memory of a quorum", MORE_MEMORY.format(name="the voters")
     if is_any_full or is_unknown:
         return f"the database of {name} exceeds its quota", _space_remedy(cluster)
     if member is not None and member.report is None:

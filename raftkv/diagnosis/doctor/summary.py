@@ -8,7 +8,18 @@ import re
 from dataclasses import replace
 from typing import Any
 
-from raftkv.diagnosis.doctor import backups, lineage, machines, members, overdue, overload, quorum, spares, tie_breaker
+from raftkv.diagnosis.doctor import (
+    backups,
+    capacity,
+    lineage,
+    machines,
+    members,
+    overdue,
+    overload,
+    quorum,
+    spares,
+    tie_breaker,
+)
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
@@ -47,7 +58,7 @@ def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [
         finding
-        for part in (lineage, quorum, tie_breaker, spares, members, overload, machines, backups, overdue)
+        for part in (lineage, quorum, tie_breaker, spares, members, overload, machines, capacity, backups, overdue)
         for finding in part.findings(cluster)
     ]
     if not cluster.has_quorum:
