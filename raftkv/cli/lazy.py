@@ -143,12 +143,13 @@ def takes(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callab
 
 
 class LazyGroup(_Shared, click.Group):
-    """A command group that imports a subcommand only when it is used."""
+    """A command group that imports a subcommand only when it is used. `sections` groups the names in --help."""
 
     def __init__(
         self,
         *args: Any,
         lazy: Mapping[str, Lazy] = MappingProxyType({}),
+        sections: Mapping[str, Sequence[str]] = MappingProxyType({}),
         examples: str = "",
         shared_options: Sequence[click.Option] = (),
         **kwargs: Any,
@@ -156,6 +157,7 @@ class LazyGroup(_Shared, click.Group):
         kwargs |= {"invoke_without_command": True, "callback": show_help_if_alone}
         super().__init__(*args, **kwargs)
         self.lazy = dict(lazy)
+        self.sections = sections
         self.examples = examples
         self.shared_options = shared_options
 
@@ -193,8 +195,9 @@ class LazyGroup(_Shared, click.Group):
         raise click.UsageError(f'unknown command "{name}" for "{ctx.command_path}"; allowed: {allowed}', ctx)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, entry.help) for name, entry in self.lazy.items() if not entry.is_hidden])
+        for title, names in (self.sections or {"Commands": list(self.lazy)}).items():
+            with formatter.section(title):
+                formatter.write_dl([(name, self.lazy[name].help) for name in names if not self.lazy[name].is_hidden])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         names = [

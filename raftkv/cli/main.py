@@ -77,6 +77,14 @@ COMMANDS = {
     "completion": Lazy("completion", "completion", "Print a completion script for a shell."),
 }
 
+SECTIONS = {
+    "Commands to start": "demo serve cluster version completion",
+    "Commands to use the store": "put get del txn watch history revert lease lock elect queue",
+    "Commands to operate a cluster": "doctor member cluster-size tie-breaker move-leader backup snapshot data compaction "
+    "defrag alarm auth user role cert migrate make-mirror downgrade",
+    "Commands to look inside": "top why endpoint check drill",
+}
+
 # Optional packages, and the extra of raftkv that installs each of them. Some commands import an optional package only
 # while they run.
 EXTRA_BY_MODULE = {
@@ -107,6 +115,7 @@ raftkv why                                      explain the last failovers
 cli = LazyGroup(
     "raftkv",
     lazy=COMMANDS,
+    sections={title: names.split() for title, names in SECTIONS.items()},
     help="A replicated key-value store with automatic failover and etcd's API.",
     examples=EXAMPLES,
     params=[

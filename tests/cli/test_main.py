@@ -11,6 +11,7 @@ import sys
 
 import pytest
 
+from raftkv.cli.main import COMMANDS, SECTIONS
 from tests.cli.conftest import Command, Etcd, etcdctl
 from tests.needs import needs
 
@@ -267,3 +268,7 @@ def test_discovery_by_srv_records_is_refused(raftkv: Command) -> None:
         2,
         b"Error: --discovery-srv: SRV records are not looked up; allowed: --endpoints\n",
     )
+
+
+def test_each_command_is_in_one_section_of_the_help():
+    assert sorted(" ".join(SECTIONS.values()).split()) == sorted(COMMANDS)
