@@ -1,9 +1,11 @@
 """The asyncio API. `raftkv.aio.connect(...)` returns a client with the same methods as the blocking client.
 
-async with raftkv.aio.connect("10.0.0.1:2379") as kv:
-    await kv.put("config/mode", "blue")
-    async for item in kv.range(prefix="config/"):
-        ...
+    async with raftkv.aio.connect("10.0.0.1:2379") as kv:
+        await kv.put("config/mode", "blue")
+        async for item in kv.range(prefix="config/"):
+            ...
+
+Results and exceptions are those of `raftkv`.
 """
 
 from __future__ import annotations

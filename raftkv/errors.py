@@ -106,10 +106,14 @@ class RequestError(RaftkvError):
 
 
 class InvalidArgument(RequestError):
+    """The request is malformed or exceeds a limit. Repeating it does not help."""
+
     code = Code.INVALID_ARGUMENT
 
 
 class NotFound(RequestError):
+    """The key, lease or member does not exist."""
+
     code = Code.NOT_FOUND
 
 
@@ -121,6 +125,8 @@ class LeaseLost(NotFound):
 
 
 class FailedPrecondition(RequestError):
+    """The state of the store does not allow the request, for example because a lease with this ID exists."""
+
     code = Code.FAILED_PRECONDITION
 
 
@@ -129,6 +135,8 @@ class SessionExpired(FailedPrecondition):
 
 
 class OutOfRange(RequestError):
+    """A revision or a TTL is outside of the allowed range."""
+
     code = Code.OUT_OF_RANGE
 
 
@@ -152,22 +160,32 @@ class FutureRevision(OutOfRange):
 
 
 class ResourceExhausted(RequestError):
+    """The store is full, or has too many requests."""
+
     code = Code.RESOURCE_EXHAUSTED
 
 
 class PermissionDenied(RequestError):
+    """The user has no permission for the request."""
+
     code = Code.PERMISSION_DENIED
 
 
 class Unauthenticated(RequestError):
+    """The login is missing or has expired."""
+
     code = Code.UNAUTHENTICATED
 
 
 class Unimplemented(RequestError):
+    """The server does not support the request."""
+
     code = Code.UNIMPLEMENTED
 
 
 class DataLoss(RequestError):
+    """The cluster has found corrupt data, and refuses the request."""
+
     code = Code.DATA_LOSS
 
 
@@ -194,6 +212,8 @@ class Unreachable(Unserved):
 
 
 class Cancelled(RequestError):
+    """The call was cancelled before its response arrived."""
+
     code = Code.CANCELLED
     default_outcome = Outcome.UNKNOWN
 

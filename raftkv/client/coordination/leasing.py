@@ -119,6 +119,7 @@ class AsyncLease:
 
     @property
     def is_granted(self) -> bool:
+        """Whether the cluster has granted the lease. It might have ended since."""
         return self._given is not None
 
     @property

@@ -275,12 +275,15 @@ class _MirrorValues(Mapping[str, Any]):
         return iter(self.copy())
 
     def keys(self) -> KeysView[str]:
+        """Return the current keys. Later changes do not affect the result."""
         return self.copy().keys()
 
     def values(self) -> ValuesView[Any]:
+        """Return the current values. Later changes do not affect the result."""
         return self.copy().values()
 
     def items(self) -> ItemsView[str, Any]:
+        """Return the current keys with their values. Later changes do not affect the result."""
         return self.copy().items()
 
     def __repr__(self) -> str:
