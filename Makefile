@@ -7,7 +7,7 @@ STAMP := $(VENV)/.installed
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-all hunt coverage sim mutants check format bench nemesis year proto lock clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-all hunt coverage sim mutants check format bench nemesis year proto lock docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -82,7 +82,7 @@ differential: $(STAMP) ## Send the same random operations to etcd and to raftkv 
 kubernetes: $(STAMP) ## Run Kubernetes on raftkv and on etcd while nodes of the store are killed (needs micromamba)
 	@$(BIN)/python -m tests.kubernetes $(ARGS)
 
-disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=7000 MEGABYTES=1000 OUTAGE_S=600
+disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=7000 MEGABYTES=1000 OUTAGE_S=600 (needs minio)
 	@$(BIN)/python -m benchmarks.disaster fires --with-backup --seconds 1 --count $(or $(FIRES),100) --rate $(or $(RATE),7000)
 	@$(BIN)/python -m benchmarks.disaster take-over --megabytes $(or $(MEGABYTES),1000) --value-bytes 1000
 	@mkdir -p .raftkv/earlier && git archive 0084042de66f raftkv | tar -x -C .raftkv/earlier
@@ -90,6 +90,9 @@ disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=7000 MEGABYTES
 	@$(BIN)/python -m benchmarks.disaster kills --count 1000
 	@$(BIN)/python -m benchmarks.disaster outage --seconds $(or $(OUTAGE_S),600) --rate $(or $(RATE),7000)
 	@$(BIN)/python -m benchmarks.disaster cost --count 20 --rate $(or $(RATE),7000)
+	@$(BIN)/python -m benchmarks.disaster errors --s3 0.05 --seconds 20 --rate 200
+	@$(BIN)/python -m benchmarks.disaster import --s3 0 --megabytes $(or $(MEGABYTES),1000)
+	@$(BIN)/python -m benchmarks.disaster day --s3 0.05
 
 patroni: $(STAMP) ## Run PostgreSQL under Patroni on raftkv and on etcd while nodes of the store are killed (needs postgresql)
 	@$(BIN)/python -m tests.patroni $(ARGS)
@@ -113,7 +116,20 @@ proto: $(STAMP) ## Generate raftkv/pb from proto/
 	$(BIN)/python proto/generate.py .
 
 lock: $(STAMP) ## Update the pinned dependencies in requirements.lock
-	$(BIN)/pip-compile --quiet --extra cli --extra server --extra dev --generate-hashes --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --output-file requirements.lock pyproject.toml
+	$(BIN)/pip-compile --quiet --extra cli --extra server --extra dev --extra docs --generate-hashes --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --output-file requirements.lock pyproject.toml
+
+docs: $(STAMP) ## Build the manual and the API reference in build/site; a broken link is an error
+	$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs/site --doctree-dir build/doctrees . build/site
+	@echo "open build/site/index.html"
+
+dist: $(STAMP) ## Build a wheel and an sdist in dist/; each is installed outside the checkout, and runs the demo
+	rm -rf dist
+	$(BIN)/python -m build --quiet --no-isolation
+	$(BIN)/twine check --strict dist/*
+	@for file in "$(CURDIR)"/dist/*; do ( \
+		place=$$(mktemp -d) && trap 'rm -rf "$$place"' EXIT && $(BIN)/python -m venv "$$place" && cd "$$place" && \
+		bin/pip install --quiet --disable-pip-version-check "$$file[server]" && bin/raftkv version && bin/raftkv demo </dev/null \
+	) || exit; done
 
 clean: ## Remove .venv and caches
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache *.egg-info build dist

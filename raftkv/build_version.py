@@ -1,6 +1,6 @@
 """Computes the version number of each build, which is higher than the version numbers of all earlier builds.
 
-In `0.1.0.post20261224093000+g1f2e3d4`, the number after `post` is the time of the last commit, and the text after the
+In `0.5.0.post20261224093000+g1f2e3d4`, the number after `post` is the time of the last commit, and the text after the
 plus sign is the hash of that commit. If all builds had the same version, pip would treat an upgrade as already
 installed.
 """
@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-RELEASE: Final = "0.1.0"
+RELEASE: Final = "0.5.0"
 
 
 def build_version(package: Path = Path(__file__).parent) -> str:

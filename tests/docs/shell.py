@@ -123,10 +123,10 @@ class Shell:
 
 
 @contextmanager
-def shell(directory: Path, environment: Mapping[str, str]) -> Iterator[Shell]:
+def shell(directory: Path, environment: Mapping[str, str], prefix: Iterable[str] = ()) -> Iterator[Shell]:
     """A shell in a directory. Its background processes end with it."""
     with subprocess.Popen(
-        ["bash", "--noprofile", "--norc"],
+        [*prefix, "bash", "--noprofile", "--norc"],
         cwd=directory,
         env=dict(environment),
         stdin=subprocess.PIPE,

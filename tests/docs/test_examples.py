@@ -44,6 +44,8 @@ def try_out(page: Page) -> None:
                 python.run(block, ground.here(block.text))
                 continue
             for example in examples(block):
+                if example.command.endswith("/bin/activate"):
+                    continue  # `test_newcomer.py` creates this environment.
                 wrong = bash.try_out(example, ground.here(example.command))
                 assert not wrong, f"{page.name}:{example.line}: {wrong}"
 

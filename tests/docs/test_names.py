@@ -35,6 +35,12 @@ def test_the_client_page_lists_every_error() -> None:
     assert not errors - told
 
 
+def test_the_api_page_lists_exactly_the_public_names():
+    listed = set(re.findall(r"`(\w+)`", (ROOT / "docs/api.md").read_text()))
+
+    assert listed - {"raftkv"} == {*raftkv.__all__, *raftkv.aio.__all__, *raftkv.testing.__all__} - {"aio", "errors"}
+
+
 def test_documented_metrics_are_served() -> None:
     named = {code for page in pages() for _, code in page.code_spans if METRIC.match(code)}
 
