@@ -1,0 +1,87 @@
+"""The first commands of the README and of Getting started, exactly as printed.
+
+They install raftkv into an empty home directory, and run in a network namespace, so that no address is replaced.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.docs.page import ROOT, Page
+from tests.docs.shell import examples, shell
+from tests.needs import missing, needs
+
+pytestmark = needs("unshare", "nsenter", "ip")
+
+README, GETTING_STARTED = Page(ROOT / "README.md"), Page(ROOT / "docs/getting-started.md")
+WAIT = "raftkv --dial-timeout 1m --command-timeout 1m get none"
+
+
+def block(page, words):
+    return next(one for one in page.blocks if words in one.text)
+
+
+def run(bash, command):
+    status, printed = bash.run(command)
+    assert status == 0, "\n".join([command, *printed])
+    return printed
+
+
+@pytest.fixture
+def inside():
+    """The prefix for a command that runs in the namespace."""
+    script = "ip link set lo up && ip address add 10.0.0.0/24 dev lo && echo ready && exec cat"
+    with subprocess.Popen(
+        ["unshare", "-rn", "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as holder:
+        if not holder.stdout.readline():
+            missing("needs the permission to create a network namespace")
+        yield ["nsenter", "--target", str(holder.pid), "--user", "--net", "--preserve-credentials"]
+
+
+@pytest.fixture
+def environment(tmp_path):
+    """That of a new login, with this user's settings for pip."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTKV_", "ETCD", "PYTHON"))}
+    for name in (".config", ".pip", ".cache"):
+        (tmp_path / name).symlink_to(Path.home() / name)
+    return kept | {"HOME": str(tmp_path), "PATH": f"{sys.base_prefix}/bin:{os.defpath}"}
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    shutil.copytree(ROOT / "raftkv", tmp_path / "raftkv/raftkv", ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, tmp_path / "raftkv")
+    return tmp_path / "raftkv"
+
+
+def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, environment, inside):
+    create, install, serve = block(README, "-m venv").lines
+    assert list(map(str.split, block(GETTING_STARTED, "-m venv").lines)) == [create.split(), install.split()[:3]]
+    with shell(checkout, environment) as first:
+        run(first, f"{create} && {install}")
+        run(first, " && ".join(line.partition("#")[0] for line in block(GETTING_STARTED, "pip wheel").lines))
+        run(first, f"{shlex.join([*inside, 'sh', '-c', serve])} 2> serve.log & {shlex.join(inside)} {WAIT}")
+
+        for page in (README, GETTING_STARTED):
+            with shell(checkout.parent, environment, inside) as other:
+                for example in examples(block(page, "$ raftkv put greeting")):
+                    assert not other.try_out(example, example.command)
+                run(other, shlex.join(["python", "-c", block(page, "raftkv.connect").text]))
+
+    with shell(checkout.parent, environment, inside) as hosts:
+        run(hosts, create.partition("&&")[2])
+        own, shared = block(GETTING_STARTED, "--initial-cluster").text.strip().split("--initial-cluster")
+        for number in "123":
+            on_host = own.replace("n1", f"n{number}").replace("10.0.0.1", f"10.0.0.{number}")
+            run(hosts, f"{on_host} --initial-cluster {shared} 2> {number}.log &")
+        run(hosts, " && ".join(f"{WAIT} --endpoints 10.0.0.{number}:2379" for number in "123"))
+        assert "10.0.0.3:2379" in "".join(run(hosts, block(GETTING_STARTED, "endpoint status").text))
