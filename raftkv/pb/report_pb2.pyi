@@ -178,16 +178,18 @@ class Follower(_message.Message):
     def __init__(self, member: _Optional[int] = ..., match_index: _Optional[int] = ..., state: _Optional[str] = ..., is_active: _Optional[bool] = ...) -> None: ...
 
 class Link(_message.Message):
-    __slots__ = ("member", "trouble", "round_trip", "heard")
+    __slots__ = ("member", "trouble", "round_trip", "heard", "ping")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     TROUBLE_FIELD_NUMBER: _ClassVar[int]
     ROUND_TRIP_FIELD_NUMBER: _ClassVar[int]
     HEARD_FIELD_NUMBER: _ClassVar[int]
+    PING_FIELD_NUMBER: _ClassVar[int]
     member: int
     trouble: str
     round_trip: float
     heard: float
-    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ...) -> None: ...
+    ping: float
+    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ...) -> None: ...
 
 class Machine(_message.Message):
     __slots__ = ("id", "open_files_max", "processor_time", "resident_bytes")

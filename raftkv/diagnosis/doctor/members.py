@@ -11,7 +11,7 @@ from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy
 from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
-from raftkv.diagnosis.doctor.symptoms import lag_with_cause
+from raftkv.diagnosis.doctor.symptoms import lag_with_cause, slow_link
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
@@ -31,6 +31,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     yield from _sick(cluster)
     yield from _alarms(cluster)
     yield from _cut(cluster)
+    yield from _slow_links(cluster)
     yield from _timeouts(cluster)
     yield from _versions(cluster)
 
@@ -90,7 +91,7 @@ def _sick(cluster: Cluster) -> Iterator[Finding]:
                 check="health",
                 what=f"{report.name} is unhealthy: {'; '.join(report.reasons)}",
                 why="an unhealthy member should not be the leader, so fewer members can take over",
-                mend="check the disk and the load of its host, and when the problem began: raftkv why --all",
+                mend="remove this cause on its host; to see when the problem began: raftkv why --all",
             )
 
 
@@ -165,6 +166,17 @@ def _cut(cluster: Cluster) -> Iterator[Finding]:
             why="if one of them becomes the leader, the other cannot follow it",
             mend=link_remedy(cluster, dialed, trouble),
         )
+
+
+def _slow_links(cluster: Cluster) -> Iterator[Finding]:
+    for member in cluster.members:
+        if text := slow_link(cluster, member):
+            yield Finding(
+                check="link",
+                what=f"{member.name}: {text}",
+                why="its clients wait longer, and so do all writes once the quorum needs this member",
+                mend=f"check the distance and the bandwidth between {member.name} and the others",
+            )
 
 
 def _timeouts(cluster: Cluster) -> Iterator[Finding]:

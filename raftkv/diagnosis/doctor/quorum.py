@@ -114,7 +114,7 @@ def _one_more_voter(cluster: Cluster) -> str:
         return f"start the new member {called(learner)} {START_NEW}"
     if cluster.has_tie_breaker or spares_of(cluster).voters > len(cluster.membership.voters):
         return f"start {learner.name} again if it is down; it becomes a voter automatically when it has caught up"
-    return f"when {learner.name} has caught up: raftkv member promote {quote(learner.name)}"
+    return f"unless {learner.name} votes by itself when it has caught up: raftkv member promote {quote(learner.name)}"
 
 
 def _no_quorum(cluster: Cluster) -> Finding:

@@ -12,6 +12,9 @@ from raftkv.diagnosis.why.narration import duration
 from raftkv.raft.lag import LAG_MAX_S, Lag
 
 CLOCKS_APART_S: Final = 1.0
+SLOW_LINK_S: Final = 0.25
+"""A round trip that even most links between continents stay below."""
+SLOW_LINK_RATIO: Final = 3
 
 
 def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
@@ -25,6 +28,8 @@ def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
         yield f"needs {duration(backlog_s)} to apply its entries"
     if member.node in slowing_members(cluster):
         yield f"slows writes: {duration(report.pacing.backlog)} to apply"
+    if text := slow_link(cluster, member):
+        yield text
     if error_s := clock_error_s(cluster, member):
         yield f"its clock is {duration(abs(error_s))} {'ahead' if error_s > 0 else 'behind'}"
 
@@ -56,6 +61,16 @@ def _backlog_s(member: Member) -> float:
     assert member.report is not None, f"{member.name} has not answered"
     pacing = member.report.pacing
     return pacing.applying if pacing.HasField("applying") else pacing.backlog
+
+
+def slow_link(cluster: Cluster, member: Member) -> str:
+    """Describe a member's link if all others measure a long round trip to it, but not among themselves."""
+    others = [report for report in cluster.reports if report.header.member_id != member.node]
+    links = [link for report in others for link in report.links if not link.trouble]
+    own_s = min((link.ping for link in links if link.member == member.node), default=0.0)
+    usual_s = min((link.ping for link in links if link.member != member.node), default=own_s)
+    is_slow = own_s > max(SLOW_LINK_S, SLOW_LINK_RATIO * usual_s)
+    return f"its network link is slow: a round trip takes {duration(own_s)}" if is_slow else ""
 
 
 def clock_error_s(cluster: Cluster, member: Member) -> float:

@@ -28,6 +28,7 @@ class Lags:
 
     Attributes:
         applying_s: for how long committed entries wait to be applied on this node.
+        round_trips_s: the lasting round trip to each peer, which does not count as lag.
     """
 
     def __init__(self, raft: Raft, now_s: float) -> None:
@@ -35,7 +36,7 @@ class Lags:
         self._now_s = now_s
         self._commits = [(raft.commit_index, now_s)]
         self._peers_applying_s: dict[NodeId, float] = {}
-        self._round_trips_s: dict[NodeId, float] = {}
+        self.round_trips_s: dict[NodeId, float] = {}
         self.applying_s = 0.0
 
     def tick(self, now_s: float, *, backlog_s: float) -> None:
@@ -53,10 +54,10 @@ class Lags:
             case PeerLoad(node):
                 self._peers_applying_s[node] = event.applying_s
             case RoundTripMeasured(node):
-                self._round_trips_s[node] = event.lasting_s
+                self.round_trips_s[node] = event.lasting_s
             case PeerConnected(node):
                 self._peers_applying_s.pop(node, None)
-                self._round_trips_s.pop(node, None)
+                self.round_trips_s.pop(node, None)
 
     def measured(self) -> dict[NodeId, Lag]:
         """Return the lag of every member, including this node; nothing unless it is the leader."""
@@ -79,7 +80,7 @@ class Lags:
         return lags
 
     def _total_s(self, node: NodeId, match_index: int) -> float:
-        storing_s = max(0.0, self._age_after(match_index) - self._round_trips_s.get(node, 0.0))
+        storing_s = max(0.0, self._age_after(match_index) - self.round_trips_s.get(node, 0.0))
         return storing_s + self._peers_applying_s.get(node, 0.0)
 
     def _age_after(self, index: int) -> float:

@@ -167,9 +167,9 @@ class ReportService:
             )
 
     def _links(self) -> Iterator[report_pb2.Link]:
-        measured = self._transport.measured()
+        measured, pings_s = self._transport.measured(), self._node.load.lags.round_trips_s
         for member, trouble in sorted(self._troubles().items()):
-            link = report_pb2.Link(member=member, trouble=trouble or "")
+            link = report_pb2.Link(member=member, trouble=trouble or "", ping=pings_s.get(member))
             if (found := measured.get(member)) is not None:
                 link.round_trip, link.heard = found.round_trip_s, found.heard_s
             yield link

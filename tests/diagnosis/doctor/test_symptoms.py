@@ -58,3 +58,16 @@ def test_only_the_clock_that_differs_from_the_majority_is_blamed(error_s, word):
 
     assert [[text.split()[-1] for text in one["symptoms"]] for one in found["members"]] == [[word], [], []]
     assert "the clock of n1," in found["findings"][0]["mend"]
+
+
+@pytest.mark.parametrize(("usual_s", "named"), [(0, ["n3"]), (0.4, [])])
+def test_a_slow_link_is_blamed_only_if_the_others_are_fast(usual_s, named):
+    reports = healthy()
+    for name, report in reports.items():
+        for link in report.links:
+            link.ping = 0.6 if name == "n3" or link.member == 3 else usual_s
+
+    found = summary(cluster_of(reports))
+
+    assert [one["name"] for one in found["members"] if one["symptoms"]] == named
+    assert [one["what"][:2] for one in found["findings"]] == named
