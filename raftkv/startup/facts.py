@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -84,6 +85,8 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
 
 
 def _with_directory(config: ServerConfig, facts: Facts) -> Facts:
+    if not os.path.isdir(config.data_dir):  # Opening it creates it, or says why it cannot.
+        return facts
     try:
         facts = replace(facts, owner=DataDir.identity_in(config.data_dir), has_data=has_data(config.data_dir))
     except DataLostError as damage:
