@@ -7,17 +7,13 @@ removes a job when it is taken, and has neither replicas nor an acknowledgement.
 from __future__ import annotations
 
 import asyncio
-import importlib.util
 import multiprocessing
 import shlex
-import shutil
 import statistics
-import subprocess
-import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -27,9 +23,8 @@ import raftkv
 import raftkv.aio
 from benchmarks import measure
 from benchmarks.runner import Result, benchmark, option
-from benchmarks.systems import note, running
+from benchmarks.systems import note, redis_running, running
 from raftkv.cli.options import FiniteRange
-from raftkv.lab.cluster.ports import hold_ports, port_of
 
 PROCESSES = 8
 TASKS = 64
@@ -150,25 +145,6 @@ def latencies_ms(pool: ProcessPoolExecutor, endpoints: Sequence[str], rounds: in
     return 1000 * statistics.median(puts_s), 1000 * statistics.median(waits_s)
 
 
-@contextmanager
-def redis_running() -> Iterator[int]:
-    """Run a Redis that syncs every write, and yield its port."""
-    if not (shutil.which("redis-server") and all(map(importlib.util.find_spec, ("huey", "redis")))):
-        raise click.ClickException("--against huey needs: apt install redis-server; pip install huey redis")
-    (holder,) = hold_ports(1)
-    with holder, tempfile.TemporaryDirectory(dir=measure.scratch_directory()) as directory:
-        port = port_of(holder)
-        flags = ["--bind", "127.0.0.1", "--port", str(port), "--appendonly", "yes", "--appendfsync", "always"]
-        command = ["redis-server", *flags, "--save", "", "--dir", directory]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as redis:
-            try:
-                if not any("Ready to accept connections" in line for line in redis.stdout or ()):
-                    raise click.ClickException("redis-server did not start")
-                yield port
-            finally:
-                redis.terminate()
-
-
 @benchmark("job_queue")
 @option("--against", type=click.Choice(["huey"]), help="Also measure huey, alternately with raftkv.")
 @option("--seconds", type=FiniteRange(0.1), default=3, help="Duration of each run, in seconds.")
@@ -191,7 +167,7 @@ def main(against: str | None, seconds: float, repeats: int, waiting: int, finish
         note(f"{name}: {rate:,.0f} jobs/s")
 
     with ExitStack() as stack:
-        port = stack.enter_context(redis_running()) if against else None
+        port = stack.enter_context(redis_running("huey", "redis")) if against else None
         cluster = stack.enter_context(running("raftkv"))
         pool = stack.enter_context(ProcessPoolExecutor(PROCESSES, multiprocessing.get_context("spawn")))
         endpoints = measure.endpoints_leader_first(cluster)

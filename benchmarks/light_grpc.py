@@ -44,8 +44,15 @@ class LightConnection(asyncio.Protocol, Generic[Token]):
         calls: tokens of the calls in progress, by stream.
     """
 
-    def __init__(self, endpoint: str, on_progress: Callable[[list[tuple[Token, End, bytes]]], None]) -> None:
+    def __init__(
+        self,
+        endpoint: str,
+        on_progress: Callable[[list[tuple[Token, End, bytes]]], None],
+        *,
+        deadline_s: float = DEADLINE_S,
+    ) -> None:
         self.endpoint = endpoint
+        self._deadline_s = deadline_s
         self.calls: dict[int, Token] = {}
         self.is_open = False
         self._on_progress = on_progress
@@ -96,6 +103,12 @@ class LightConnection(asyncio.Protocol, Generic[Token]):
             self._transport.write(b"".join(self._outgoing))
             self._outgoing.clear()
 
+    def discard_received(self) -> int:
+        """Drop the data that unfinished calls have received, such as the events of a watch. Returns its size."""
+        size = sum(map(len, self._bodies.values()))
+        self._bodies.clear()
+        return size
+
     def _header_block(self, path: str) -> bytes:
         """Encode the headers of a call. As in gRPC's own clients, a field that was sent before takes one byte."""
         fields = [
@@ -105,7 +118,7 @@ class LightConnection(asyncio.Protocol, Generic[Token]):
             (b":path", path.encode()),
             (b"te", b"trailers"),
             (b"content-type", b"application/grpc"),
-            (b"grpc-timeout", b"%dm" % round(DEADLINE_S * 1000)),
+            (b"grpc-timeout", b"%dm" % round(self._deadline_s * 1000)),
         ]
         block, sent = b"", self._sent_fields
         for name, value in fields:

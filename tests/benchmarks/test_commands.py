@@ -10,7 +10,11 @@ import pytest
 from click.testing import CliRunner
 
 ROOT = Path(__file__).parents[2]
-NAMES = sorted(path.stem for path in (ROOT / "benchmarks").glob("*.py") if "\n@benchmark(" in path.read_text())
+NAMES = sorted(
+    ".".join(path.relative_to(ROOT).with_suffix("").parts[1:])
+    for path in (ROOT / "benchmarks").rglob("*.py")
+    if "\n@benchmark(" in path.read_text()
+)
 
 
 def command(name):
