@@ -24,6 +24,10 @@ LASTS_S = LEASE_TTL_S + 0.5
 LONG_S = 70.0
 LONG_EVERY = 50
 """One in so many seeds lasts for `LONG_S`, which is more than the timeouts of snapshots and of pacing."""
+FAR_EVERY = 10
+"""One in so many seeds has a failover beside a distant member, if it can. By chance, this would hardly ever happen."""
+ADAPT_S = 11.0
+"""Time in which the members have measured the longest round trip three times."""
 RETURN_S = 3.0
 """Time in which a healthy voter must serve after its start, even if it needs a snapshot."""
 BALLAST = bytes(1_100_000)
@@ -94,9 +98,10 @@ class Run(tier_three.Run):
 
     def _plan(self, rng: random.Random, sick: list[Host], leader: Host) -> Plan:
         hosts, plan = self._cluster.hosts, []
+        if leader in sick and len(sick) > 1 and self.seed % FAR_EVERY == 1:
+            return [(0.0, "distant_link", sick[-1]), (ADAPT_S, rng.choice(DEATHS), leader)]
         for host in sick:
             if host is leader and len(sick) > 1 and rng.random() < 0.4:
-                # The members have had time to adapt to the other faults.
                 plan.append((rng.uniform(3.0, 8.0), rng.choice(DEATHS), host))
                 continue
             kinds = rng.sample(KINDS, rng.choice((1, 1, 2)))

@@ -1,0 +1,62 @@
+"""Bugs with which a sick, slow or copied minority harms a healthy quorum. See `known_bugs`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from typing import Any
+
+from raftkv.node.health import round_trips
+from raftkv.node.health.leader_link import LeaderLink
+from raftkv.node.lease_clock import LeaseClock
+from raftkv.node.load import Load
+from raftkv.node.snapshots import SnapshotSender
+from raftkv.server.lineage_guard import LineageGuard
+from raftkv.server.profiles import Profiles
+from raftkv.startup import own_address
+from raftkv.state.lease.clock import wall_clock_ms
+from raftkv.transport.clones import CloneCheck
+from tests.sim.planting import Planter, bug, nothing
+
+
+@bug(0, tier=4, seed=7)
+def a_clone_displaces_its_member(plant: Planter) -> None:
+    plant(own_address, "ask_who_runs", lambda *_: asyncio.sleep(0))
+    plant(CloneCheck, "check", lambda *_, **__: asyncio.sleep(0))
+    plant(LineageGuard, "refused", lambda *_: True)
+
+
+@bug(0, tier=4, seed=24)
+def a_member_with_a_hanging_disk_keeps_its_clients(plant: Planter) -> None:
+    plant(Load, "check_serving", nothing)
+
+
+@bug(0, tier=4, seed=130, is_rare=True)
+def a_leader_with_a_narrow_link_stays(plant: Planter) -> None:
+    plant(LeaderLink, "tick", nothing)
+
+
+@bug(0, tier=4, seed=81, is_rare=True)
+def timeouts_follow_the_most_distant_voter(plant: Planter) -> None:
+    plant(round_trips, "needed", lambda times_s, *_, **__: max(times_s.values(), default=0.0))
+
+
+@bug(0, tier=4, seed=51)
+def keys_expire_by_the_wall_clock_of_the_leader(plant: Planter) -> None:
+    plant(LeaseClock, "_add_time", lambda _, advance: setattr(advance, "wall_ms", wall_clock_ms()))
+
+
+@bug(0, tier=4, seed=16)
+def the_smallest_quota_counts(plant: Planter) -> None:
+    plant(Profiles, "reached", lambda self, field, **_: min(map(field, [self.own(), *self.peers().values()])))
+
+
+@bug(0, tier=4, seed=72)
+def a_voter_waits_for_the_snapshot_of_a_spare(plant: Planter) -> None:
+    original, turns = SnapshotSender._send, defaultdict(asyncio.Lock)
+
+    async def send(self: SnapshotSender, *arguments: Any) -> None:
+        async with turns[self]:
+            await original(self, *arguments)
+
+    plant(SnapshotSender, "_send", send)

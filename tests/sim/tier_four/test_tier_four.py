@@ -1,0 +1,23 @@
+"""Some seeds of tier four. `make sim TIER=4` runs as many as there is time for."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.known_bugs import BUGS
+from tests.sim.tier_four.run import Run
+
+pytestmark = pytest.mark.long
+
+# A seed shows a planted bug only if it passes without the bug.
+SEEDS = sorted({*range(30), *(known.seed for known in BUGS if known.tier == 4)})
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_healthy_quorum_serves_beside_members_with_lasting_faults(seed: int) -> None:
+    assert Run(seed).run().acknowledged > 10
+
+
+@pytest.mark.parametrize("seed", [0, 5])
+def test_equal_seeds_of_lasting_faults_produce_equal_runs(seed: int) -> None:
+    assert Run(seed, trace=[]).run() == Run(seed).run()
