@@ -36,9 +36,10 @@ def a_leader_with_a_narrow_link_stays(plant: Planter) -> None:
     plant(LeaderLink, "tick", nothing)
 
 
-@bug(0, tier=4, seed=81, is_rare=True)
+@bug(0, tier=4, seed=111, is_rare=True)
 def timeouts_follow_the_most_distant_voter(plant: Planter) -> None:
     plant(round_trips, "needed", lambda times_s, *_, **__: max(times_s.values(), default=0.0))
+    plant(LeaderLink, "tick", nothing)  # The followers would replace a silent leader as one with a bad link.
 
 
 @bug(0, tier=4, seed=51)
