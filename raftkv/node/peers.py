@@ -79,7 +79,9 @@ class Peers:
         self.ignored = NO_NODE
         self._now = asyncio.get_running_loop().time
         self._load = load
-        self._leader_link = LeaderLink(raft, transport, timeout_s=raft.configured_timeout_ticks * tick_s)
+        self._leader_link = LeaderLink(
+            raft, transport, timeout_s=raft.configured_timeout_ticks * tick_s, clock=self._now
+        )
         self._leader, self._leader_term = NO_NODE, 0
         """The current leader, or the last one."""
         self._objectors: set[NodeId] = set()

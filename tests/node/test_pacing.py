@@ -10,6 +10,7 @@ import pytest
 from raftkv.node import pacing
 from raftkv.node.pacing import Pacer, SnapshotWaits
 from raftkv.raft.progress import ProgressState
+from tests.node.support import new_raft
 
 SPEED = 10e6
 TICK_S = 0.01
@@ -158,3 +159,34 @@ def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
 
     assert model.pacer.reported_backlog_s == 0
     assert not model.pacer.is_catching_up
+
+
+def stragglers_among(speeds: dict[int, float]) -> pacing.Stragglers:
+    stragglers = pacing.Stragglers(new_raft(voters=(1, 2, 3)))
+    for node, speed in speeds.items():
+        stragglers.reported(node, speed)
+    return stragglers
+
+
+@pytest.mark.parametrize(
+    ("speeds", "expected"),
+    [
+        pytest.param({2: 0, 3: SPEED / 3, 4: SPEED / 3}, {3, 4}, id="a slow voter and a slow spare"),
+        pytest.param({2: 0, 3: 0.8 * SPEED}, set(), id="a returning member"),
+        pytest.param({2: SPEED / 3, 3: SPEED / 3}, set(), id="a slow majority"),
+        pytest.param({3: SPEED / 3}, set(), id="the quorum needs it"),
+    ],
+)
+def test_only_a_slow_minority_gets_no_help(speeds: dict[int, float], expected: set[int]) -> None:
+    assert stragglers_among(speeds).found(0.0, SPEED) == expected
+
+
+def test_a_member_gets_no_help_while_it_keeps_restarting() -> None:
+    stragglers, found = stragglers_among({2: 0}), []
+
+    for now_s in (0, 3, 6, 9, 100):
+        stragglers.peer_lost(3, now_s)
+        stragglers.reported(3, SPEED)
+        found.append(3 in stragglers.found(now_s, SPEED))
+
+    assert found == [False, False, True, True, False]

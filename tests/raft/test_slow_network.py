@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftkv.raft import AppendRequest, HeartbeatResponse, Resigned, RoleName
 from raftkv.raft.election_timeout import ROUND_TRIPS_IN_TIMEOUT
+from raftkv.raft.messages import ReadIndexRequest
 from raftkv.raft.replication import PROBE_BYTES_MAX
 from tests.raft.cluster import cluster
 
@@ -80,3 +81,22 @@ def test_a_returning_follower_gets_large_entries_only_once() -> None:
 
     assert sum(len(message.entries) for message in group.sent if isinstance(message, AppendRequest)) == 1
     assert group[2].last_index == group[1].last_index
+
+
+def test_reads_do_not_wait_for_a_remote_follower_that_reads_too() -> None:
+    group = cluster(3).elect(1).isolate(2)
+    group[1].set_remote(frozenset({2}))
+
+    group[1].step(ReadIndexRequest(sender=2, receiver=1, term=1, context=7))
+    group[1].read_index(8)
+
+    assert 3 in {message.receiver for message in group[1].ready().messages}
+
+
+def test_a_leader_hands_over_to_a_near_voter() -> None:
+    group = cluster(3).elect(1)
+    group[1].set_remote(frozenset({2}))
+
+    group[1].transfer_leadership()
+
+    assert group.settle().leader.node_id == 3

@@ -14,9 +14,8 @@ messages, so it cannot affect safety.
 
 from __future__ import annotations
 
-import asyncio
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -50,8 +49,8 @@ cause seems to be the work of a leader, such as sending a snapshot, which must b
 class LeaderLink:
     """Watches the link to the leader. `timeout_s` is the configured election timeout."""
 
-    def __init__(self, raft: Raft, transport: TransportPort, *, timeout_s: float) -> None:
-        self._now = asyncio.get_running_loop().time
+    def __init__(self, raft: Raft, transport: TransportPort, *, timeout_s: float, clock: Callable[[], float]) -> None:
+        self._now = clock
         self._raft = raft
         self._transport = transport
         self._timeout_s = timeout_s

@@ -1,0 +1,71 @@
+"""A follower refuses requests if it waits much longer than its leader."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.node.health.health import HealthSample
+from raftkv.node.health.serving import START_S, UNANSWERED_KEPT_S, Serving
+from raftkv.transport.events import PeerCondition
+
+CAUSES = {
+    "disk": {"log_write_s": 1.5},
+    "processor": {"starved_s": 1.5},
+    "behind": {"done_index": 9},
+    "do not reach": {"unanswered_s": 1.5},
+}
+
+
+def member(*, leader=2, report=True, leader_wait_s=0.0):
+    serving = Serving(SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9), timeout_s=0.3)
+    if report:
+        serving.received(PeerCondition(2, 1, 10, leader_wait_s))
+    return serving
+
+
+def run(serving, seconds, *, done_index=10, unanswered_s=0.0, round_trip_s=0.0, **signs):
+    for _ in range(round(10 * seconds)):
+        serving.tick(
+            0.1, HealthSample(**signs), done_index=done_index, unanswered_s=unanswered_s, round_trip_s=round_trip_s
+        )
+    return serving.reason
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+def test_a_follower_stands_aside_while_its_fault_lasts(cause):
+    serving, refusals = member(), []
+    serving.subscribe(refusals.append)
+    run(serving, 0.1)
+
+    assert cause in run(serving, 1.5, **CAUSES[cause])
+    assert refusals == [serving.refusal]
+    assert not run(serving, UNANSWERED_KEPT_S + 0.1)
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+@pytest.mark.parametrize("others", [{"leader_wait_s": 0.6}, {"report": False}, {"leader": 0}, {"leader": 1}], ids=str)
+def test_a_member_does_not_stand_aside_unless_its_leader_does_much_better(cause, others):
+    serving = member(**others)
+    run(serving, 0.1)
+
+    assert not run(serving, 1.5, **CAUSES[cause])
+
+
+def test_a_leader_reports_how_long_it_waits_for_its_quorum():
+    serving = member(leader=1)
+
+    run(serving, 2.1, done_index=9)
+    run(serving, 1)
+
+    assert serving.leader_wait_s == pytest.approx(2)
+
+
+def test_a_distant_follower_serves_its_clients():
+    assert not run(member(), 10, unanswered_s=1.8, round_trip_s=1.8)
+
+
+def test_requests_wait_for_a_member_that_has_just_started():
+    serving = member()
+
+    assert not run(serving, START_S - 0.5, done_index=0)
+    assert "behind" in run(serving, 1, done_index=0)
