@@ -21,6 +21,7 @@ include_patterns = ["*.md", "docs/*.md", "benchmarks/README.md", "tests/README.m
 exclude_patterns = [".*", "build"]
 myst_heading_anchors = 4
 default_role = "code"
+smartquotes = False
 autodoc_member_order = "bysource"
 autodoc_class_signature = "separated"
 autodoc_preserve_defaults = True
@@ -42,7 +43,7 @@ def add_directives(_app: Sphinx, name: str, source: list[str]) -> None:
         options = (
             ":members:",
             ":undoc-members:",
-            ":inherited-members: BaseException,tuple,list,str,int,Mapping,Sequence",
+            ":inherited-members: BaseException,OSError,tuple,list,str,int,Mapping,Sequence",
         )
         for module in PUBLIC_MODULES:
             excluded = ":exclude-members: __init__, __new__" + (", AsyncClient" if module == "raftkv" else "")
