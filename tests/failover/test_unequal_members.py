@@ -11,6 +11,7 @@ import pytest
 import raftkv
 from raftkv.errors import ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
+from tests.failover.conftest import PATIENT
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -41,7 +42,7 @@ def limit_memory(process: Path, limit: str) -> Path:
 
 @pytest.fixture
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster.temporary(nodes=3, proxy=False) as made:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=PATIENT) as made:
         yield made
 
 
