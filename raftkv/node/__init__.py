@@ -34,7 +34,7 @@ other modules each have one duty:
 - `retained_log.py` decides how much of the log stays: a fixed amount (`compaction.py`), and more on disk for a
   follower (`kept_log.py`).
 - `commit_notifier.py` sends new commit indexes to the followers.
-- `lease_clock.py` writes the elapsed time into the log, because leases depend on it.
+- `lease_clock.py` writes the elapsed time into the log, because leases depend on it. `store_time.py` also counts stops.
 - `recovery.py` creates the Raft core from the data that a crash has left on disk.
 
 Not implemented: continuing with a full disk. A node stops when a write to its disk fails.
