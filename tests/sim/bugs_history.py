@@ -28,13 +28,13 @@ def histories_are_not_compared(plant: Planter) -> None:
     plant(follower, "_check_committed", nothing)
 
 
-@bug(63, tier=3, seed=3)
+@bug(63, tier=3, seed=43)
 def a_member_that_differs_continues(plant: Planter) -> None:
     plant(LineageGuard, "_decide", nothing)
     plant(TieBreakerKeeper, "keep_current", lambda *_, **__: asyncio.sleep(0))
 
 
-@bug(64, tier=3, seed=3)
+@bug(64, tier=3, seed=9)
 def a_member_copies_any_cluster_with_its_id(plant: Planter) -> None:
     plant(rebuilding, "contains_writes", lambda *_, **__: True)
 
@@ -50,7 +50,7 @@ def outdated_data_is_deleted(plant: Planter) -> None:
     plant(rebuilding, "set_aside", set_aside)
 
 
-@bug(65, tier=3, seed=3)
+@bug(65, tier=3, seed=6)
 def a_refusal_is_not_recorded(plant: Planter) -> None:
     plant(server, "record_refusal", nothing)
 
@@ -63,7 +63,7 @@ def an_older_copy_is_recognized_only_by_its_number_of_starts(plant: Planter) -> 
     plant(LineageGuard, "_require_log", nothing)
 
 
-@bug(66, tier=3, seed=10)
+@bug(66, tier=3, seed=0)
 def a_peer_with_another_history_fails_an_assertion(plant: Planter) -> None:
     def diverged(self: LineageGuard, *_: Any) -> None:
         self._stop(AssertionError("a peer has another history"))
@@ -71,12 +71,12 @@ def a_peer_with_another_history_fails_an_assertion(plant: Planter) -> None:
     plant(LineageGuard, "diverged", diverged)
 
 
-@bug(67, tier=3, seed=12)
+@bug(67, tier=3, seed=16)
 def the_only_voter_elects_itself_at_once(plant: Planter) -> None:
     plant(server, "must_wait", lambda *_: False)
 
 
-@bug(67, tier=3, seed=12)
+@bug(67, tier=3, seed=16)
 def a_member_campaigns_although_a_peer_has_committed_more(plant: Planter) -> None:
     plant(LineageGuard, "_has_lost_acknowledged", lambda *_: False)
     plant(LineageGuard, "_require_log", nothing)

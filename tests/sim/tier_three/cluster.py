@@ -99,10 +99,10 @@ class Cluster:
 
     async def keep_writing(self) -> None:
         while True:
-            await asyncio.sleep(self.rng.uniform(0.05, 1.0))
+            await asyncio.sleep(self.network.world.rng.uniform(0.05, 1.0))
             up = [program for program in self.programs() if program.node is not None]
             if up and self.is_writing:
-                program = self.rng.choice(up)
+                program = self.network.world.rng.choice(up)
                 task = program.run(self.network.create_task, self.write(program))
                 self._writes.add(task)
                 task.add_done_callback(self._writes.discard)

@@ -81,7 +81,8 @@ class Run:
         await cluster.heal("the first start")
 
     async def _script(self) -> None:
-        cluster, rng = self._cluster, self._world.rng
+        cluster = self._cluster
+        rng = cluster.rng = random.Random(f"episodes {self.seed}")  # A seed keeps its faults when the nodes change.
         await self._start()
         if self.seed % 2 == 0:
             for episode in (rng.choice(self.mild), rng.choice(self.mild)):
