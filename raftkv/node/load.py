@@ -61,6 +61,7 @@ class Load:
                 self.peer_loads.received(event)
             case PeerCondition(node):
                 self.serving.received(event)
+                self._snapshot_waits.reached(node, event.commit_index)
                 self._stragglers.reported(node, event.speed)
             case PeerConnected(node):
                 self._stragglers.reported(node, 0.0)

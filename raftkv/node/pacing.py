@@ -13,7 +13,7 @@
 Each member tells the others its backlog, and the lowest limit counts. The limit is for the whole cluster, so a node uses
 its recent share of it. Without a backlog above the target there is no limit, and nothing is sent.
 
-A member that returns after a failure therefore catches up under any load. While it waits for a snapshot, the leader
+A member that returns after a failure therefore catches up under any load. While a voter waits for a snapshot, the leader
 reports a backlog in its name. A broken member cannot slow the cluster for
 long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
 down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
@@ -30,10 +30,12 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Collection
 from typing import Final
 
+from raftkv.node.health.health import Severity
 from raftkv.node.recent import RecentRatio
 from raftkv.raft import Raft
 from raftkv.raft.progress import ProgressState
 from raftkv.raft.quorum import has_quorum
+from raftkv.raft.status import FollowerStatus
 from raftkv.raft.types import NO_NODE, NodeId
 
 OWN_TARGET_S: Final = 0.03
@@ -247,6 +249,11 @@ class SnapshotWaits:
             self._helped.add(node)
             self._since[node] = now_s
 
+    def reached(self, node: NodeId, commit_index: int) -> None:
+        """A member that is within the log now, and later needs a snapshot on the same connection, is too slow to help."""
+        if commit_index >= self._raft.first_index:
+            self._helped.add(node)
+
     def peer_lost(self, node: NodeId) -> None:
         self._helped.discard(node)
         self._since.pop(node, None)
@@ -258,6 +265,12 @@ class SnapshotWaits:
             follower = followers.get(node)
             if follower is None or follower.state is ProgressState.REPLICATE or now_s - since_s > SNAPSHOT_HELP_S:
                 del self._since[node]
-            elif follower.recent_active and node not in unhelped():
+            elif _deserves_help(follower) and node not in unhelped():
                 return node
         return NO_NODE
+
+
+def _deserves_help(follower: FollowerStatus) -> bool:
+    """A member without a vote never delays the voters. Being stuck is normal only while a snapshot is installed."""
+    is_sick = follower.state is ProgressState.SNAPSHOT and (follower.severity or 0) >= Severity.STUCK
+    return follower.recent_active and not follower.is_learner and not is_sick

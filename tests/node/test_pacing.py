@@ -94,7 +94,7 @@ def test_the_slowest_member_still_serves_its_own_clients() -> None:
 
 
 def test_a_follower_gets_help_for_its_snapshots_once_per_connection() -> None:
-    follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True)
+    follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
     waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})))
     waits.began(2, 0.0)
     assert (waits.waiting(1.0), waits.waiting(pacing.SNAPSHOT_HELP_S + 1)) == (2, 0)
@@ -190,3 +190,26 @@ def test_a_member_gets_no_help_while_it_keeps_restarting() -> None:
         found.append(3 in stragglers.found(now_s, SPEED))
 
     assert found == [False, False, True, True, False]
+
+
+@pytest.mark.parametrize(("is_learner", "severity"), [(True, 0), (False, 2)], ids=["a spare", "a slow disk"])
+def test_writes_wait_only_for_the_snapshot_of_a_healthy_voter(is_learner: bool, severity: int) -> None:
+    follower = SimpleNamespace(
+        state=ProgressState.SNAPSHOT, recent_active=True, is_learner=is_learner, severity=severity
+    )
+    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})))
+
+    waits.began(2, 0.0)
+
+    assert waits.waiting(1.0) == 0
+
+
+@pytest.mark.parametrize(("commit_index", "helped"), [(5, 2), (50, 0)], ids=["was down", "was connected"])
+def test_writes_wait_only_for_the_snapshot_of_a_returning_voter(commit_index: int, helped: int) -> None:
+    follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
+    waits = SnapshotWaits(SimpleNamespace(first_index=10, status=lambda: SimpleNamespace(followers={2: follower})))
+
+    waits.reached(2, commit_index)
+    waits.began(2, 0.0)
+
+    assert waits.waiting(1.0) == helped

@@ -27,8 +27,6 @@ from raftkv.transport.events import PeerCondition
 log = logging.getLogger("raftkv.node")
 
 PATIENCE_S: Final = 1.0
-PATIENCE_TIMEOUTS: Final = 3
-"""The patience is at least this many election timeouts, so that requests survive the failure of the leader."""
 START_S: Final = 5.0
 """Time after its start in which a member may catch up, while requests wait."""
 WAIT_RATIO: Final = 3.0
@@ -53,7 +51,7 @@ class Serving:
 
     def __init__(self, raft: Raft, *, timeout_s: float) -> None:
         self._raft = raft
-        self._patience_min_s = max(PATIENCE_S, PATIENCE_TIMEOUTS * timeout_s)
+        self._timeout_s = timeout_s
         self._now_s = self._leader_waited_at = 0.0
         self._unanswered_until = 0.0
         self._has_caught_up = False
@@ -99,12 +97,13 @@ class Serving:
         self._now_s += passed_s
         behind_s = self._behind_s(done_index)
         if raft.leader == raft.node_id:
-            self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
+            # With the election timeout, requests survive this leader's failure, whatever flags its followers have.
+            self._lead(max(self._timeout_s, behind_s, signs.log_write_s, signs.starved_s))
             return
         self.leader_wait_s, self.patience_s = 0.0, math.inf
         report = self.reports.get(raft.leader)
         if report is not None and report.term == raft.term:
-            self.patience_s = max(self._patience_min_s, WAIT_RATIO * report.wait_s) + round_trip_s
+            self.patience_s = max(PATIENCE_S, WAIT_RATIO * report.wait_s) + round_trip_s
             self._has_caught_up |= done_index >= report.commit_index or self._now_s > START_S
         if unanswered_s > self.patience_s:
             self._unanswered_until = self._now_s + UNANSWERED_KEPT_S

@@ -16,8 +16,10 @@ CAUSES = {
 }
 
 
-def member(*, leader=2, report=True, leader_wait_s=0.0):
-    serving = Serving(SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9), timeout_s=0.3)
+def member(*, leader=2, report=True, leader_wait_s=0.0, timeout_s=0.3):
+    serving = Serving(
+        SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9), timeout_s=timeout_s
+    )
     if report:
         serving.received(PeerCondition(2, 1, 10, leader_wait_s))
     return serving
@@ -69,3 +71,11 @@ def test_requests_wait_for_a_member_that_has_just_started():
 
     assert not run(serving, START_S - 0.5, done_index=0)
     assert "behind" in run(serving, 1, done_index=0)
+
+
+def test_only_the_election_timeout_of_the_leader_extends_the_patience():
+    leader = member(leader=1, timeout_s=10)
+    run(leader, 0.1)
+
+    assert not run(member(leader_wait_s=leader.leader_wait_s), 0.1, log_write_s=20)
+    assert run(member(timeout_s=10), 0.1, log_write_s=1.5)
