@@ -94,8 +94,7 @@ class ApplyQueue:
         """Whether the thread received no job during its last wait, and so has time for other work."""
         self._is_waiting = False
         """Whether the thread waits for a job and lets the event loop use the state."""
-        machine.while_committing = self.while_committing
-        machine.can_postpone = True
+        machine.run_in_queue(self.while_committing)
 
     def apply(self, entries: Sequence[Entry]) -> Sequence[AppliedBatch]:
         """Apply committed entries, and then post `Applied`; `AnsweredEarly` might come first. Event loop only.

@@ -47,8 +47,7 @@ def drive(directory: Path, tell: int) -> None:
 
     data = DataDir.open(directory, create=ME, wal_options=SMALL)
     promise("incarnation", data.incarnation)
-    machine = open_machine(data.state_path, memory_index_from=1, compact_records=2)
-    machine.on_memory_index = data.raise_format
+    machine = open_machine(data.state_path, memory_index_from=1, compact_records=2, on_memory_index=data.raise_format)
     wal, _ = Wal.open(data.wal_path, options=SMALL)
     peers = PeerRecords(data.path)
     for term in range(1, TERMS + 1):

@@ -78,7 +78,6 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
     yield "corrupt-leader", follow_while_outvoted(node, lambda: machine.records.alarms)
-    machine.has_spare_space = lambda: parts.capacity.has_spare_space
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.capacity)
 
 

@@ -75,7 +75,9 @@ class StateMachine:
     DiskFullError, no applied entry is lost, and it can be called again.
     """
 
-    def __init__(self, path: Path, limits: StoreLimits, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, path: Path, limits: StoreLimits, clock: Callable[[], float], on_memory_index: Callable[[], None]
+    ) -> None:
         """Use `open` instead, which checks or creates the state."""
         self._path = path
         self._limits = limits
@@ -102,14 +104,14 @@ class StateMachine:
         self.commit_durations = Durations()
         self.has_read_large = False
         """Whether the last range response was so large that the next read should not run on the event loop."""
-        self.can_postpone = False
+        self._can_postpone = False
         """Whether `prepare_snapshot` and `prepare_hash` can raise `Postponed`."""
-        self.while_committing: Callable[[], AbstractContextManager[None]] = nullcontext
+        self._while_committing: Callable[[], AbstractContextManager[None]] = nullcontext
         """Creates a context manager that is active while a commit is written and synced. The state is frozen meanwhile.
         """
-        self.on_memory_index: Callable[[], None] = lambda: None
+        self._on_memory_index = on_memory_index
         """Called when the data file loses its index, or is replaced by one without. Older releases cannot open it then."""
-        self.has_spare_space: Callable[[], bool] = lambda: False
+        self._has_spare_space = False
         """Whether the database is so far below its quota and the size of its disk that compacted records may wait."""
 
     @staticmethod
@@ -119,6 +121,7 @@ class StateMachine:
         create: Bootstrap | None = None,
         limits: StoreLimits | None = None,
         clock: Callable[[], float] = time.monotonic,
+        on_memory_index: Callable[[], None] = lambda: None,
     ) -> StateMachine:
         """Open the state in the directory `path`. An existing state is checked before it is opened, which takes about 3
         µs per record.
@@ -141,7 +144,7 @@ class StateMachine:
         limits = limits or StoreLimits()
         if create is not None and not (path / DATA_FILE).exists():
             _create(path, create, limits)
-        machine = StateMachine(path, limits, clock)
+        machine = StateMachine(path, limits, clock, on_memory_index)
         try:
             if records.load(machine._store) is None:
                 if create is None:
@@ -152,6 +155,14 @@ class StateMachine:
             machine._store.close()
             raise
         return machine
+
+    def run_in_queue(self, while_committing: Callable[[], AbstractContextManager[None]]) -> None:
+        """Declare that the caller repeats a job after `Postponed`. Each commit is written inside `while_committing`."""
+        self._while_committing, self._can_postpone = while_committing, True
+
+    def space_measured(self, *, has_spare: bool) -> None:
+        """Report whether there is so much space that compacted records may wait. Any thread may call this."""
+        self._has_spare_space = has_spare
 
     def _load(self) -> None:
         """Load the records from the last LMDB commit, after the store was opened, replaced or rolled back."""
@@ -524,7 +535,7 @@ class StateMachine:
     def _commit(self) -> None:
         records.write_changed(self._store, self.records)
         self._measure_use(self._store)
-        with self.while_committing():
+        with self._while_committing():
             self._store.commit(with_index=False)
 
     def compact_due(self) -> bool:
@@ -568,7 +579,7 @@ class StateMachine:
         store = self._store
         if store.round is not None or not store.has_memory_index or store.swept_revision < store.physical_revision:
             return False
-        if not (self._compaction_pace.is_busy and self.has_spare_space()):
+        if not (self._compaction_pace.is_busy and self._has_spare_space):
             return False
         if self._round_after != store.swept_revision:
             self._round_after = store.swept_revision
@@ -595,7 +606,7 @@ class StateMachine:
             return  # The move and its commit would have to finish the deferred work at once.
         if not self._retry_when_full("move the index", lambda: self._store.move_index(records=records)):
             self._unflushed.note_change()
-            self.on_memory_index()
+            self._on_memory_index()
             self.commit()
 
     def _do_deferred(self) -> None:
@@ -612,12 +623,12 @@ class StateMachine:
         self._written_last = 0
 
     def _finish_deferred(self) -> None:
-        """Raise `Postponed` if `can_postpone` is set and the commit for a snapshot or a hash would take long.
+        """Raise `Postponed` if the machine runs in a queue, and the commit for a snapshot or a hash would take long.
 
         That commit has to process all expired sessions and deferred deletions. This method processes one slice of them,
         and raises if any remain.
         """
-        if self.can_postpone and self._has_deferred:
+        if self._can_postpone and self._has_deferred:
             self._do_deferred()
             if self._has_deferred:
                 raise Postponed
@@ -684,7 +695,7 @@ class StateMachine:
         self._unflushed.clear()
         self._load()
         if self.has_memory_index:
-            self.on_memory_index()
+            self._on_memory_index()
 
     def close(self, *, commit: bool = True) -> None:
         """Commit unless `commit` is False, wait for all snapshots in progress, and close. Call it on the owning thread."""

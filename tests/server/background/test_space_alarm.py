@@ -29,7 +29,11 @@ class First:
         members = [rpc_pb2.Member(ID=one) for one in (1, 2, 3)]
         node: Any = SimpleNamespace(raft=raft, members=members, name_of=str)
         machine: Any = SimpleNamespace(
-            bytes_in_use=500 * MIB, index_bytes=200 * MIB, applied_term=1, records=SimpleNamespace(alarms=alarms)
+            bytes_in_use=500 * MIB,
+            index_bytes=200 * MIB,
+            applied_term=1,
+            records=SimpleNamespace(alarms=alarms),
+            space_measured=lambda has_spare: None,
         )
         self.capacity = Capacity(node, machine, profiles)
         self.capacity.look()

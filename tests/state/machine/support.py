@@ -33,11 +33,20 @@ class Clock:
 
 
 def open_machine(
-    path: Path, *, map_bytes: int = 1 << 24, clock: Callable[[], float] | None = None, **limits
+    path: Path,
+    *,
+    map_bytes: int = 1 << 24,
+    clock: Callable[[], float] | None = None,
+    on_memory_index: Callable[[], None] = lambda: None,
+    **limits,
 ) -> StateMachine:
     """Open or create the state machine at `path`. Its clock stands still unless a test passes another one."""
     return StateMachine.open(
-        path, create=BOOTSTRAP, limits=StoreLimits(map_bytes=map_bytes, **limits), clock=clock or Clock()
+        path,
+        create=BOOTSTRAP,
+        limits=StoreLimits(map_bytes=map_bytes, **limits),
+        clock=clock or Clock(),
+        on_memory_index=on_memory_index,
     )
 
 

@@ -78,7 +78,7 @@ def test_compaction_keeps_up_with_large_values(
 def busy_machine(directory: Path, *, value: bytes = b"v", has_spare_space: bool = True) -> StateMachine:
     """A store of 3,000 keys that was just written at a high rate. 200 compacted records are due for removal."""
     machine = open_machine(directory, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=1)
-    machine.has_spare_space = lambda: has_spare_space
+    machine.space_measured(has_spare=has_spare_space)
     apply(machine, *(put(b"old%d" % number, value) for number in range(3_000)))
     compact_now(machine)
     while machine.compact_some():
