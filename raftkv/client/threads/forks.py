@@ -54,6 +54,8 @@ def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
                 wait_until_gone(thread)
 
     def after(resume: Callable[[Parkable], None]) -> None:
+        if not forking.locked():  # uWSGI's --py-call-osafterfork calls only the child's hook.
+            return
         try:
             for one in parked:
                 resume(one)

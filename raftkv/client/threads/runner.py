@@ -3,6 +3,8 @@
 Threads do not survive a fork, and two processes cannot share a connection. Before a fork, every blocking client
 therefore finishes its requests (for at most a second), closes its connections, and ends its thread. Parent and child
 both start a new thread when the client is next used.
+
+uWSGI forks without calling Python's hooks. The child then notices its new process ID at its first use of the client.
 """
 
 from __future__ import annotations
@@ -142,10 +144,9 @@ class Runner:
         self._access = access
         self._created_in = os.getpid()
         self._limits = limits
-        self._lock = threading.RLock()
-        """Protects the attributes below, and is held during a fork. Reentrant, because garbage collection on the same
-        thread can close another client.
-        """
+        self._process = self._created_in
+        self._locks = {self._process: threading.RLock()}
+        """Each process has its own lock, because a fork can copy one that another thread holds."""
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._engine: Engine | None = None
@@ -158,6 +159,19 @@ class Runner:
         self._users: set[LoopTask] = set()
         """Tasks that restart on the new event loop after a fork, such as the renewals of leases."""
         _runners.add(self)
+
+    @property
+    def _lock(self) -> threading.RLock:
+        """Protects the attributes, and is held during a fork. Reentrant, because garbage collection on the same thread
+        can close another client.
+        """
+        self.notice_fork()
+        return self._locks[self._process]
+
+    def notice_fork(self) -> None:
+        """Start again if this process was forked without Python's hooks."""
+        if os.getpid() != self._process:
+            self.resume_in_child()
 
     def perform(self, operation: Operation[T], timeout: float) -> T:
         """Send an operation, and sleep until its result arrives; see `Engine.perform`."""
@@ -300,13 +314,20 @@ class Runner:
             self._lock.release()
 
     def resume_in_child(self) -> None:
-        """Resume in the child process, with a new lock: the threads that used the old one do not exist here."""
-        self._drain_s = 0.0
-        self._lock = threading.RLock()
-        self._users = {user for user in self._users if user.leave_to_parent()}
-        if self._users and not self._closed:
-            with self._lock, contextlib.suppress(Cancelled):  # Garbage collection might have closed the client.
-                self._running()
+        """Resume in the child process, without the parent's thread, connections, session and leases."""
+        process = os.getpid()
+        with self._locks.setdefault(process, threading.RLock()):
+            if self._process == process:  # Another thread has noticed the fork first.
+                return
+            if self._engine is not None:
+                _of_parent.append((self._loop, self._engine))
+            self._thread = self._loop = self._engine = self._stop = None
+            self._inbox, self._told, self._drain_s = deque(), False, 0.0
+            self._users = {user for user in self._users if user.leave_to_parent()}
+            self._process, self._locks = process, {process: self._locks[process]}
+            if self._users and not self._closed:
+                with contextlib.suppress(Cancelled):  # Garbage collection might have closed the client.
+                    self._running()
 
     def _running(self) -> asyncio.AbstractEventLoop:
         if self._closed:
@@ -396,6 +417,8 @@ class Runner:
             engine.submit(inbox.popleft())
 
 
+_of_parent: list[object] = []
+"""Event loops that were running during a fork. Finalizing them would remove the parent's sockets from its epoll set."""
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
 # Parking can still need a thread pool to look up host names, and `concurrent.futures.thread` locks all pools before a
 # fork. That module is imported above, so that its hook runs after this one.

@@ -240,8 +240,12 @@ class _MirrorValues(Mapping[str, Any]):
     """The dictionary that callers use. When it is garbage-collected, its task ends."""
 
     def __init__(self, task: MirrorTask) -> None:
-        self._task = task
+        self._updating = task
         weakref.finalize(self, task.stop_soon).atexit = False
+
+    @property
+    def _task(self) -> MirrorTask:
+        return self._updating
 
     @property
     def revision(self) -> int:
@@ -321,6 +325,11 @@ class Mirror(_MirrorValues, Closing):
     def __init__(self, task: MirrorTask, runner: Runner) -> None:
         super().__init__(task)
         self._runner = runner
+
+    @property
+    def _task(self) -> MirrorTask:
+        self._runner.notice_fork()  # A worker of uWSGI might use nothing but this mirror.
+        return self._updating
 
     @described_by(AsyncMirror.wait)
     def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:

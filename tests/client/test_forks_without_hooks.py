@@ -1,0 +1,47 @@
+"""uWSGI forks in C, and calls none of Python's hooks, or only those for the child."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+FORKING = """
+import ctypes, os, signal, sys, time, uuid, raftkv
+
+kv, name = raftkv.connect(sys.argv[1], timeout=30), uuid.uuid4().hex
+mirror, lock = kv.mirror(name + "/"), kv.lock(name + "-lock", ttl=60)
+lock.acquire()
+for _ in range(30):
+    kv.increment(name)
+sys.setswitchinterval(100)
+time.sleep(0.05)  # No thread may wait for the interpreter's lock during such a fork.
+child = ctypes.PyDLL(None).fork()
+if not child:
+    signal.alarm(40)
+    exec(sys.argv[2])
+    for _ in range(30):
+        kv.increment(name)
+    assert not lock.is_held
+    sys.exit()
+kv.put(name + "/mode", "on")
+for _ in range(30):
+    kv.increment(name)
+print(os.waitpid(child, 0)[1], kv.get(name).text, kv.exists(lock.key))
+kv.close()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "first_use",
+    ["pass", "ctypes.pythonapi.PyOS_AfterFork_Child()", "while 'mode' not in mirror: time.sleep(0.01)"],
+    ids=["call", "hook of the child", "mirror"],
+)
+def test_both_processes_work_after_a_fork_without_hooks(node: str, first_use: str) -> None:
+    command = [sys.executable, "-c", FORKING, node, first_use]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90, check=False)
+
+    assert (done.stdout, done.stderr) == ("0 90 True\n", "")
