@@ -36,6 +36,8 @@ PROFILES: Final = 9
 """Members that support this cluster version send their limits and clocks to each other. From this version on, the TTL
 of a key depends on no single wall clock.
 """
+COMPOUND_COMMANDS: Final = 9
+"""From this cluster version on, one command increments a counter, or takes or releases a lock."""
 CLUSTER_VERSION: Final = 9
 """The highest *cluster version* that this release supports.
 

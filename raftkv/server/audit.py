@@ -65,6 +65,8 @@ _METHODS: Final = {
     "put": paths.PUT,
     "delete_range": paths.DELETE_RANGE,
     "txn": paths.TXN,
+    "increment": paths.PUT,
+    "lease_txn": paths.TXN,
     "compaction": paths.COMPACT,
     "range": paths.RANGE,
 }
@@ -165,6 +167,8 @@ class AuditLog:
 
 def told(request: Message) -> dict[str, Any]:
     """Return the fields of a request that belong in the audit log."""
+    if isinstance(request, store_pb2.LeaseTxnRequest):
+        return {**told(request.txn), "lease": request.lease, **({"revokes": True} if request.revokes else {})}
     if isinstance(request, rpc_pb2.TxnRequest):
         keys = list(_written(request))
         more = {"keys_written": len(keys)} if len(keys) > KEYS_MAX else {}

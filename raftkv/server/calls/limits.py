@@ -65,13 +65,12 @@ class Limits:
             Unavailable: see `check_keys`.
         """
         operation = command.WhichOneof("operation")
-        is_txn = operation == "txn"
         validate.check_command(command, self.txn_ops_max)
         size = command.ByteSize()
         self.check_size(size)
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
-        if operation == "put" or (is_txn and _txn_puts(command.txn)):
+        if _adds_data(command, operation):
             self.check_room(node)
         elif self.alarms() and not _only_reads(command):
             self.check_sound()
@@ -117,6 +116,12 @@ class Limits:
 
     def _is_on(self, kind: int) -> bool:
         return any(alarm.kind == kind for alarm in self.alarms())
+
+
+def _adds_data(command: store_pb2.Command, operation: str | None) -> bool:
+    if operation == "lease_txn":
+        return command.lease_txn.grant_ttl > 0 or _txn_puts(command.lease_txn.txn)
+    return operation in ("put", "increment") or (operation == "txn" and _txn_puts(command.txn))
 
 
 def _only_reads(command: store_pb2.Command) -> bool:

@@ -68,15 +68,18 @@ class AllServices:
         )
         maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=lambda: parts.capacity.quota_bytes)
         turns = LongReadLimit(lambda: self._batches.untaken_bytes + untaken_bytes())
-        self._store = StoreService(node, limits, turns, gate.audit)
+        ttl_s = min_ttl_s(
+            election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
+        )
+        self._store = StoreService(
+            node, limits, turns, gate.audit, min_ttl_s=ttl_s, cluster_version=lambda: parts.versions.present
+        )
         hold_s = HOLD_BASE_S + 2 * max(config.election_timeout_ms / 1000, HOLD_ELECTION_MIN_S)
         self._batches = BatchStreams(self._store.batch)
         self.leases = LeaseService(
             node,
             limits,
-            min_ttl_s=min_ttl_s(
-                election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
-            ),
+            min_ttl_s=ttl_s,
             hold_s=hold_s,
             election_timeout_s=config.election_timeout_ms / 1000,
             versions=parts.versions,

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Coroutine, Iterator, Sequence
-from functools import partial
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from functools import cache, partial
 from typing import Any, Final
 
 from raftkv import wire
@@ -28,12 +28,15 @@ from raftkv.server.calls.long_reads import LongReadLimit, Turn
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import header, header_bytes, submit_command
 from raftkv.state.auth import Caller
+from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import PutResponses, plain_puts
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.version import COMPOUND_COMMANDS
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
+VERSION_TOO_LOW = f"raftkv: this command needs cluster version {COMPOUND_COMMANDS}, which this member has not applied"
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
 JOB_GETS_MAX = 256
@@ -55,7 +58,18 @@ SEND_AWAY_MAX_S = 0.4
 class StoreService:
     """Processes batches, and opens sessions. `batch_stream.py` receives the batches, and sends the responses."""
 
-    def __init__(self, node: Node, limits: Limits, turns: LongReadLimit, audit: AuditLog | None = None) -> None:
+    def __init__(
+        self,
+        node: Node,
+        limits: Limits,
+        turns: LongReadLimit,
+        audit: AuditLog | None = None,
+        *,
+        min_ttl_s: int = 1,
+        cluster_version: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._min_ttl_s = min_ttl_s
+        self._cluster_version = cluster_version
         self._node = node
         self._audit = audit
         self._limits = limits
@@ -100,6 +114,8 @@ class StoreService:
         for position, command in enumerate(request.commands):
             try:
                 self._limits.check(command, self._node)
+                if command.WhichOneof("operation") in ("increment", "lease_txn"):
+                    self._prepare_compound(command)
             except RequestError as error:
                 answers[position] = error
                 continue
@@ -120,6 +136,8 @@ class StoreService:
                 await work[0]  # Most batches contain only one kind of operation, and need no additional task.
             else:
                 await asyncio.gather(*work)
+            if writes:
+                await self._read_after_writes(request, answers, context, room)
         except asyncio.CancelledError:
             if self._audit is not None:  # The client has disconnected, but its writes might be applied nevertheless.
                 results = [asyncio.CancelledError() if answer is None else answer for answer in answers]
@@ -127,7 +145,35 @@ class StoreService:
             raise
         if self._audit is not None:
             self._audit.note_commands(request.commands, answers, context)
-        return _respond(self._node, request, answers)
+        return [*_respond(self._node, request, answers), _version_field(self._cluster_version())]
+
+    def _prepare_compound(self, command: store_pb2.Command) -> None:
+        """Keep a command out of the log unless all members can apply it, and settle the TTL of its lease."""
+        if self._cluster_version() < COMPOUND_COMMANDS:
+            raise Unavailable(VERSION_TOO_LOW, outcome=Outcome.NOT_APPLIED)
+        if command.lease_txn.grant_ttl:
+            command.lease_txn.grant_ttl = granted_ttl_s(command.lease_txn.grant_ttl, min_s=self._min_ttl_s)
+
+    async def _read_after_writes(
+        self, request: store_pb2.BatchRequest, answers: list[Any], context: Context, room: Allowance
+    ) -> None:
+        """Add the ranges `then_read` to their responses. A local read is linearizable here, because this node has
+        applied an entry that it proposed after the request had arrived.
+        """
+        waiting = [
+            (answer, store_pb2.Command(range=request.commands[position].lease_txn.then_read))
+            for position, answer in enumerate(answers)
+            if isinstance(answer, store_pb2.LeaseTxnResponse)
+            and request.commands[position].lease_txn.HasField("then_read")
+        ]
+        if not waiting:
+            return
+        reads = store_pb2.BatchRequest(commands=[command for _, command in waiting])
+        found: list[Any] = [None] * len(waiting)
+        await self._read(reads, list(range(len(found))), found, context, room, self._node.read_local)
+        for (answer, _), response in zip(waiting, found, strict=True):
+            if isinstance(response, bytes):
+                answer.read.MergeFromString(response)
 
     async def open_session(self, request: store_pb2.OpenSessionRequest, context: Context) -> Any:
         """Open a client session, in which a write is applied only once, even if the client sends it several times."""
@@ -149,7 +195,7 @@ class StoreService:
             )
         except RequestError as error:
             answers = [error] * count
-        return _respond(self._node, request, answers)
+        return [*_respond(self._node, request, answers), _version_field(self._cluster_version())]
 
     async def _write(
         self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
@@ -218,6 +264,11 @@ class StoreService:
             return error
 
 
+@cache
+def _version_field(cluster_version: int) -> bytes:
+    return store_pb2.BatchResponse(cluster_version=cluster_version).SerializeToString()
+
+
 def _parse(raw: bytes) -> store_pb2.BatchRequest:
     # A batch is copied to the log without being converted, so it must not contain unknown fields.
     return parsed(_not_too_many, raw)
@@ -239,6 +290,8 @@ def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tu
     for end, position in enumerate(positions):
         command = request.commands[position]
         more = txn_weight(command.txn) if command.HasField("txn") else 1
+        if command.HasField("lease_txn"):
+            more += txn_weight(command.lease_txn.txn)
         if weight and weight + more > BATCH_COMMANDS_MAX:
             yield positions[start:end], weight
             start, weight = end, 0

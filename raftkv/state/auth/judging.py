@@ -85,6 +85,19 @@ def check_txn(rights: Rights, request: rpc_pb2.TxnRequest, lease_is_in: LeaseIsI
                 raise AssertionError(f"an operation of kind {unknown} has no permission check")
 
 
+def check_increment(rights: Rights, request: store_pb2.IncrementRequest, lease_is_in: LeaseIsIn) -> None:
+    """An increment needs the permissions of a put that returns the previous value."""
+    put = rpc_pb2.PutRequest(key=request.key, lease=request.lease or request.lease_if_new, prev_kv=True)
+    check_put(rights, put, lease_is_in)
+
+
+def check_lease_txn(rights: Rights, request: store_pb2.LeaseTxnRequest, lease_is_in: LeaseIsIn) -> None:
+    """The range `then_read` is checked when it is read."""
+    check_txn(rights, request.txn, lease_is_in)
+    if request.revokes:
+        check_lease(rights, request.lease, lease_is_in)
+
+
 Judge = Callable[[Rights, store_pb2.Command, LeaseIsIn], None]
 
 JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
@@ -92,6 +105,8 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "put": lambda rights, command, lease_is_in: check_put(rights, command.put, lease_is_in),
         "delete_range": lambda rights, command, _: check_delete_range(rights, command.delete_range),
         "txn": lambda rights, command, lease_is_in: check_txn(rights, command.txn, lease_is_in),
+        "increment": lambda rights, command, lease_is_in: check_increment(rights, command.increment, lease_is_in),
+        "lease_txn": lambda rights, command, lease_is_in: check_lease_txn(rights, command.lease_txn, lease_is_in),
         "range": lambda rights, command, _: check_range(rights, command.range.key, command.range.range_end),
         "compaction": lambda rights, _, __: require_root(rights),
         "member_update": lambda rights, _, __: require_root(rights),

@@ -32,7 +32,7 @@ OPERATIONS_PER_STEP = 500
 """A batch pauses between two commands once its txns have had this many operations (about 10 ms), so that short reads
 can run.
 """
-_ONCE = frozenset({"put", "delete_range", "txn"})
+_ONCE = frozenset({"put", "delete_range", "txn", "increment", "lease_txn"})
 """Kinds of commands that are applied exactly once in a client session. Other kinds ignore the session."""
 
 

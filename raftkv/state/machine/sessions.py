@@ -348,6 +348,8 @@ def _check_of(command: store_pb2.Command) -> int:
     plain = store_pb2.Command()
     plain.CopyFrom(command)
     plain.ClearField("settled_below")
+    if plain.HasField("lease_txn"):
+        plain.lease_txn.ClearField("grant_ttl")  # Members can have different minimum TTLs.
     return zlib.crc32(plain.SerializeToString(deterministic=True))
 
 

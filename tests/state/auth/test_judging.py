@@ -111,3 +111,15 @@ def test_renewing_or_revoking_a_lease_needs_write_permission_for_its_keys(table:
     for lease, allowed in ((7, False), (8, True), (9, True)):
         assert may(table, Command(lease_renew=rpc.LeaseKeepAliveRequest(ID=lease))) == allowed
         assert may(table, Command(lease_revoke=rpc.LeaseRevokeRequest(ID=lease))) == allowed
+
+
+def test_an_increment_needs_both_permissions_for_its_key_and_that_for_its_lease(table: UserTable) -> None:
+    assert may(table, Command(increment={"key": b"mine", "lease": 8}))
+    assert not any(may(table, Command(increment={"key": key})) for key in (b"read", b"write"))
+    assert not any(may(table, Command(increment={"key": b"mine", name: 7})) for name in ("lease", "lease_if_new"))
+
+
+def test_a_lease_txn_needs_the_permissions_of_its_txn_and_its_revocation(table: UserTable) -> None:
+    assert may(table, Command(lease_txn={"lease": 8, "revokes": True}))
+    assert not may(table, Command(lease_txn={"lease": 7, "revokes": True}))
+    assert not may(table, Command(lease_txn={"lease": 8, "txn": {"success": [{"request_put": {"key": b"read"}}]}}))
