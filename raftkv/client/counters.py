@@ -1,59 +1,95 @@
-"""Counters that several clients can increment, implemented with compare-and-swap.
+"""Counters, and other keys whose new value depends on the old one.
 
-One transaction applies all concurrent increments of a key by one client, so its threads do not conflict. Different
+The store adds by itself where it can (`increment_of`). etcd, older clusters and all other changes need compare-and-swap.
+One transaction then applies all waiting changes of a key by one client, so its threads do not conflict. Different
 clients can conflict. `backoff` then makes them pause, so that no client loses every time.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from copy import copy
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, replace
+from typing import Any, Final, NamedTuple
 
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
 from raftkv.client.cancelling import is_cancelled
+from raftkv.client.operation import INCREMENT, Operation
 from raftkv.client.transaction import Condition, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.client.transport.outcomes import too_late
 from raftkv.client.ttl_leases import ExpiryLeases
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.errors import ConfigError, NotFound, Outcome
-from raftkv.pb import rpc_pb2
+from raftkv.pb import rpc_pb2, store_pb2
 
 SAME_TIME_S: Final = 0.05
 """A caller waits up to this long past its own deadline for the result of the transaction that carries its increment."""
 KNOWN_MAX: Final = 1000
 """Maximum number of counters whose last value is cached. With a current value, an increment takes one transaction."""
+KNOWN_BYTES_MAX: Final = 8192
+"""Larger values are not cached."""
 
 
-Place = tuple[bytes, int, int | None]
-"""Key, lease and TTL of a counter. Increments share a transaction only if all three are equal."""
+class Write(NamedTuple):
+    """A new value. The key gets a new TTL, or else `lease`. If both are None, it keeps its lease."""
+
+    value: bytes
+    lease: int | None = None
+    ttl: int | None = None
+
+
+Change = Callable[[KeyValue | None], Write | None]
+"""Computes the new value of a key, or None to leave it. It runs on the client's event loop, and again after a conflict.
+
+The result of an earlier change in the same transaction has the `mod_revision` 0, and already its final `version`.
+"""
+_Result = KeyValue | Exception | None
+
+
+class Place(NamedTuple):
+    """Changes share a transaction only if all of this is equal.
+
+    Attributes:
+        lease: the caller's lease, whose end must not make the changes of others fail.
+        reads_first: read a key that is not cached, instead of assuming that it is missing.
+    """
+
+    engine: Engine
+    key: bytes
+    lease: int
+    reads_first: bool
 
 
 @dataclass(slots=True, eq=False)
 class Increment:
-    """A request of one caller to increment a counter.
+    """A request of one caller to change a key.
 
     Attributes:
-        by: amount to add.
-        least: lowest allowed result; None: no limit.
         until: deadline of the caller by the event loop's clock.
         sent_until: latest deadline of all increments in the same transaction; 0: this increment was not sent yet.
-        counted: future for the counter's new value, or for None if the new value would be less than `least`.
+        counted: future for the result of `Counters.change`.
     """
 
-    by: int
-    least: int | None
+    change: Change
     until: float
-    counted: asyncio.Future[int | None]
+    counted: asyncio.Future[KeyValue | None]
     sent_until: float = 0.0
 
     @property
     def outcome(self) -> Outcome:
         """The outcome to report if the caller times out now: UNKNOWN if the increment was sent."""
         return Outcome.UNKNOWN if self.sent_until else Outcome.NOT_APPLIED
+
+    def settle(self, result: _Result) -> None:
+        if self.counted.done():
+            return
+        if isinstance(result, Exception):
+            self.counted.set_exception(result)
+        else:
+            self.counted.set_result(result)
 
     def expire(self) -> None:
         """Report a timeout to the caller. If the transaction times out at nearly the same time, wait for its error
@@ -71,15 +107,12 @@ class Counters:
         self._expiry = expiry
         self._backoff = backoff
         self._waiting: dict[Place, list[Increment]] = {}
-        self._known: dict[bytes, KeyValue | None] = {}
+        self._known: dict[bytes, KeyValue] = {}
 
-    async def add(
-        self, engine: Engine, key: bytes, by: int, *, least: int | None, lease: int, ttl: int | None, timeout: float
-    ) -> int | None:
-        """Add a number to a counter, and return the new value; see `AsyncClient.increment`."""
+    async def change(self, place: Place, change: Change, timeout: float) -> KeyValue | None:
+        """Change a key atomically. Returns its new value and version; None if `change` has left it as it was."""
         loop = asyncio.get_running_loop()
-        increment = Increment(by, least, loop.time() + timeout, loop.create_future())
-        place = (key, lease, ttl)
+        increment = Increment(change, loop.time() + timeout, loop.create_future())
         waiting = self._waiting.get(place)
         if waiting is not None:
             # Another transaction is changing the counter now. The next transaction for this counter will include this
@@ -87,7 +120,7 @@ class Counters:
             waiting.append(increment)
         else:
             self._waiting[place] = [increment]
-            engine.spawn(self._count(engine, place))
+            place.engine.spawn(self._count(place))
         timer = loop.call_at(increment.until, increment.expire)
         try:
             return await increment.counted
@@ -100,11 +133,11 @@ class Counters:
         finally:
             timer.cancel()
 
-    async def _count(self, engine: Engine, place: Place) -> None:
+    async def _count(self, place: Place) -> None:
         together: list[Increment] = []
         try:
             while any(not increment.counted.done() for increment in self._waiting[place]):
-                if pause_s := self._backoff.pause_s(place[0]):
+                if pause_s := self._backoff.pause_s(place.key):
                     left_s = min(one.until for one in self._waiting[place]) - asyncio.get_running_loop().time()
                     await asyncio.sleep(min(pause_s, left_s / 2))
                 together = [increment for increment in self._waiting[place] if not increment.counted.done()]
@@ -115,76 +148,102 @@ class Counters:
                 for increment in together:
                     increment.sent_until = until
                 try:
-                    numbers = await self._swap(engine, place, together, until)
+                    results = await self._swap(place, together, until)
                 except Exception as error:
-                    for increment in together:
-                        if not increment.counted.done():
-                            # Give each caller its own copy of the exception, because Python attaches a traceback to the
-                            # exception.
-                            increment.counted.set_exception(copy(error))
-                    continue
-                for increment, number in zip(together, numbers, strict=True):
-                    if not increment.counted.done():
-                        increment.counted.set_result(number)
+                    # Each caller gets its own copy, because Python attaches a traceback to an exception.
+                    results = [copy(error) for _ in together]
+                for increment, result in zip(together, results, strict=True):
+                    increment.settle(result)
         finally:
             for increment in (*together, *self._waiting.pop(place)):
                 increment.counted.cancel()
             if len(self._known) > KNOWN_MAX:
                 self._known.clear()
 
-    async def _swap(self, engine: Engine, place: Place, together: list[Increment], until: float) -> list[int | None]:
-        """Apply increments in one transaction, repeated after conflicts. Returns their results; see `_added`."""
-        key, lease, ttl = place
-        conflicts = 0
-        known = self._known.pop(key, None)
+    async def _swap(self, place: Place, together: list[Increment], until: float) -> list[_Result]:
+        """Apply changes in one transaction, repeated after conflicts, and return their results."""
+        engine, key, conflicts = place.engine, place.key, 0
+
+        def left_s() -> float:
+            return max(0.001, until - asyncio.get_running_loop().time())
+
+        is_read = place.reads_first and key not in self._known
+        known = await engine.perform(calls.get(key), left_s()) if is_read else self._known.pop(key, None)
         while True:
-            number, numbers = _added(number_in(known), together)
-            left_s = max(0.001, until - asyncio.get_running_loop().time())
-            if number is not None and ttl is not None and known is None:
-                lease = await self._expiry.take(ttl, timeout=left_s)
-            elif ttl is not None:
-                lease = 0
+            new, ttl, results = _changed(key, known, together)
+            if new is None and is_read:
+                break
+            if new is not None and ttl is not None:
+                new = replace(new, lease=await self._expiry.take(ttl, timeout=left_s()))
             try:
-                done = await engine.perform(calls.txn(_request(key, known, number, lease)), left_s)
+                done = await engine.perform(calls.txn(_request(key, known, new)), left_s())
             except NotFound as error:
                 if ttl is None or not self._expiry.forget(error):
                     raise
                 continue
-            found = done.responses[-1]
-            assert isinstance(found, RangeResult), "a get must return a RangeResult"
-            known = found.first
             if done.succeeded:
-                self._known[key] = known  # Not after a conflict: the value might not be a number.
-                if conflicts <= 1:
-                    self._backoff.won(key)
-                return numbers
-            conflicts += 1
+                known = known if new is None else replace(new, mod_revision=done.revision)
+                break
+            (found,) = done.responses
+            assert isinstance(found, RangeResult), "a get must return a RangeResult"
+            known, is_read, conflicts = found.first, True, conflicts + 1
             if conflicts > 1:  # The first conflict often means only that the cached value was outdated.
                 self._backoff.lost(key)
+            if asyncio.get_running_loop().time() >= until:
+                raise too_late("other clients kept changing this key")
+        if known is not None and len(known.value) <= KNOWN_BYTES_MAX:
+            self._known[key] = known
+        if conflicts <= 1:
+            self._backoff.won(key)
+        return results
 
 
-def _added(start: int, together: list[Increment]) -> tuple[int | None, list[int | None]]:
-    """Return the value to store, and the value after each increment. An increment that is not allowed gets None, and if
-    none is allowed, there is no value to store.
-    """
-    number, numbers = start, list[int | None]()
+def _changed(
+    key: bytes, known: KeyValue | None, together: list[Increment]
+) -> tuple[KeyValue | None, int | None, list[_Result]]:
+    """Return the key after all changes (None if none writes), its new TTL, and the result of each change."""
+    new, ttl, results = None, None, list[_Result]()
+    version, lease = (1, 0) if known is None else (known.version + 1, known.lease)
     for increment in together:
-        after = number + increment.by
-        is_allowed = increment.least is None or after >= increment.least
-        number = after if is_allowed else number
-        numbers.append(after if is_allowed else None)
-    return (number if any(one is not None for one in numbers) else None), numbers
+        try:
+            write = increment.change(new or known)
+        except Exception as error:  # Only its caller gets it, and only if `known` turns out to be current.
+            results.append(error)
+            continue
+        if write is not None:
+            if write.lease is not None or write.ttl is not None:
+                lease, ttl = write.lease or 0, write.ttl
+            new = KeyValue(key, write.value, 0, 0, version, lease)
+        results.append(None if write is None else new)
+    return new, ttl, results
 
 
-def _request(key: bytes, known: KeyValue | None, number: int | None, lease: int) -> rpc_pb2.TxnRequest:
-    """Create a transaction that reads the key, and stores the new value, if any, unless the key has changed."""
-    get = rpc_pb2.RequestOp(request_range=rpc_pb2.RangeRequest(key=key))
-    builder = TxnBuilder().when(unchanged(key, known))
-    if number is not None:
-        builder.request.success.append(rpc_pb2.RequestOp(request_put=put_of(key, known, number, lease)))
-    builder.request.success.append(get)
-    builder.request.failure.append(get)
-    return builder.request
+def _request(key: bytes, known: KeyValue | None, new: KeyValue | None) -> rpc_pb2.TxnRequest:
+    """Create a transaction that stores the new value, if any, or reads the key if it has changed."""
+    request = TxnBuilder().when(unchanged(key, known)).request
+    if new is not None:
+        keeps = known is not None and known.lease == new.lease != 0  # This needs no permission for the lease.
+        put = rpc_pb2.PutRequest(key=key, value=new.value, lease=0 if keeps else new.lease, ignore_lease=keeps)
+        request.success.add(request_put=put)
+    request.failure.add(request_range=rpc_pb2.RangeRequest(key=key))
+    return request
+
+
+def increment_of(**fields: Any) -> Operation[store_pb2.IncrementResponse]:
+    """Let the store add. `fields` are those of `IncrementRequest`."""
+    return Operation(INCREMENT, store_pb2.IncrementRequest(**fields).SerializeToString(), lambda response: response)
+
+
+def adding(by: int, least: int | None, lease: int, ttl: int | None) -> Change:
+    """Return the change that `AsyncClient.increment` makes."""
+
+    def add(item: KeyValue | None) -> Write | None:
+        number = number_in(item) + by
+        if least is not None and number < least:
+            return None
+        return Write(b"%d" % number, lease or None, ttl if item is None else None)
+
+    return add
 
 
 def unchanged(key: bytes, known: KeyValue | None) -> Condition:

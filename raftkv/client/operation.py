@@ -22,7 +22,7 @@ class Kind:
     Attributes:
         name: name of the field for the request in `store.Command`, and of the field for the response in `store.Answer`.
         tag: protobuf tag of the field in `store.Command`; 0 if the operation cannot be part of a batch.
-        path: path of the unary RPC with the same effect.
+        path: path of the unary RPC with the same effect; empty if there is none.
         parse: function that parses the response of the RPC.
         reads: whether the operation changes no data, so that the client may send it several times.
         is_stream: the RPC returns several messages. The client joins these messages and parses them as one message.
@@ -47,6 +47,9 @@ TXN: Final = Kind(name="txn", tag=3 << 3 | 2, path=paths.TXN, parse=rpc_pb2.TxnR
 # the client sends it as a separate call.
 TXN_READ: Final = Kind(name="txn", path=paths.TXN, parse=rpc_pb2.TxnResponse.FromString, reads=True)
 RANGE: Final = Kind(name="range", tag=6 << 3 | 2, path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
+# These two exist only in batches, and only if `Engine.has_compound_commands`.
+INCREMENT: Final = Kind(name="increment", tag=12 << 3 | 2, path="", parse=store_pb2.IncrementResponse.FromString)
+LEASE_TXN: Final = Kind(name="lease_txn", tag=15 << 3 | 2, path="", parse=store_pb2.LeaseTxnResponse.FromString)
 LONG_RANGE: Final = Kind(
     name="long_range",
     path=paths.RANGE_STREAM,

@@ -15,6 +15,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Coroutine, Generator
+from functools import partial
 from typing import Any, Final, Generic, Protocol, SupportsIndex, TypeVar
 from weakref import WeakValueDictionary
 
@@ -22,7 +23,7 @@ from raftkv.client import calls
 from raftkv.client.backoff import Backoff
 from raftkv.client.coordination.local_turn import Caller, Contention, this_task
 from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
-from raftkv.client.counters import Counters
+from raftkv.client.counters import Change, Counters, Place, adding, increment_of
 from raftkv.client.limits import Limits, checked_timeout
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import check_threads
@@ -30,7 +31,8 @@ from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.client.ttl_leases import ExpiryLeases, Lifetime, checked_lifetime
-from raftkv.errors import Cancelled
+from raftkv.client.values import KeyValue
+from raftkv.errors import Cancelled, NotFound
 from raftkv.pb import rpc_pb2
 
 T = TypeVar("T")
@@ -60,7 +62,7 @@ class Sender:
         timeout: seconds for calls without a timeout of their own.
         home: runs background tasks on the client's event loop.
         expiry: creates the leases of keys with a TTL.
-        counters: combines concurrent increments of the same counter.
+        counters: combines concurrent changes of the same key.
         schedules: periodic jobs of this client, by name.
         dispatchers: the objects that take jobs for this client, by the name of their queue.
         contention: keys on which transactions have recently conflicted.
@@ -110,8 +112,18 @@ class Sender:
         lifetime = checked_lifetime(ttl, lease)
         if lifetime is None:
             return self.send(make(lease), timeout)
-        seconds = self.seconds(timeout)
-        return self.run(lambda _: self.expiry.write(make, lifetime, seconds))
+        return self._write_expiring(make, lifetime, time.monotonic() + self.seconds(timeout))
+
+    async def _write_expiring(self, make: Callable[[int], Operation[T]], ttl: int, end: float) -> T:
+        while True:
+            lease = self.expiry.at_hand(ttl) or await self.run(
+                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), is_repeatable=True
+            )
+            try:
+                return await self.send(make(lease), _left_s(end))
+            except NotFound as error:
+                if not self.expiry.forget(error) or time.monotonic() >= end:
+                    raise
 
     async def increment(
         self,
@@ -126,12 +138,32 @@ class Sender:
         data, number, lease_id = calls.to_bytes(key), calls.whole("by", by), calls.whole("lease", lease)
         lifetime, end = checked_lifetime(ttl, lease), time.monotonic() + self.seconds(timeout)
         floor = None if least is None else calls.whole("least", least)
+        if self.can_add(number, floor or 0):
+            make = partial(increment_of, key=data, by=number, least=floor, lease=lease_id)
+            # Most increments find their key, and need no lease for its TTL.
+            done = await self.send(make(creates=lifetime is None), timeout)
+            if lifetime is not None and done.result == done.MISSING:
+                done = await self._write_expiring(lambda new: make(creates=True, lease_if_new=new), lifetime, end)
+            if done.result != done.OTHER_VALUE:
+                return int(done.value) if done.result == done.ADDED else None
+        item = await self.change(data, adding(number, floor, lease_id, lifetime), _left_s(end), lease=lease_id)
+        return None if item is None else int(item.value)
 
-        def add(engine: Engine) -> Coroutine[Any, Any, int | None]:
-            left_s = end - time.monotonic()
-            return self.counters.add(engine, data, number, least=floor, lease=lease_id, ttl=lifetime, timeout=left_s)
+    def can_add(self, *numbers: int) -> bool:
+        """Return whether the store itself can apply an increment with these numbers as its amount and bounds."""
+        return self.has_compound_commands() and max(map(abs, numbers)) < 2**63
 
-        return await self.run(add)
+    async def change(
+        self, key: bytes, change: Change, timeout: float | None, *, lease: int = 0, reads_first: bool = False
+    ) -> KeyValue | None:
+        """Change a key with compare-and-swap; see `Counters.change`."""
+        end = time.monotonic() + self.seconds(timeout)
+        return await self.run(
+            lambda engine: self.counters.change(Place(engine, key, lease, reads_first), change, _left_s(end))
+        )
+
+    def has_compound_commands(self) -> bool:
+        raise NotImplementedError
 
     def caller(self) -> Caller:
         """Return the task or thread that is calling the client."""
@@ -165,6 +197,9 @@ class AsyncSender(Sender):
 
     def caller(self) -> Caller:
         return this_task()
+
+    def has_compound_commands(self) -> bool:
+        return self.engine().has_compound_commands
 
     def begin(self, operation: Operation[T], seconds: float) -> Sent[T]:
         task = asyncio.create_task(self.engine().perform(operation, seconds))
@@ -244,6 +279,9 @@ class BlockingSender(Sender):
     def caller(self) -> Caller:
         return threading.current_thread()
 
+    def has_compound_commands(self) -> bool:
+        return self.runner.has_compound_commands
+
     def begin(self, operation: Operation[T], seconds: float) -> Sent[T]:
         return _BlockingResult(self.runner.begin(operation, seconds))
 
@@ -263,6 +301,10 @@ class _BlockingResult(Generic[T]):
 
     def cancel(self) -> None:
         """Do nothing, because a blocking request ends at its deadline anyway."""
+
+
+def _left_s(end: float) -> float:
+    return max(0.001, end - time.monotonic())
 
 
 def take_error(task: asyncio.Future[Any]) -> None:

@@ -13,21 +13,17 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left, insort
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Final, SupportsIndex, TypeVar
+from typing import Any, Final, SupportsIndex
 from weakref import WeakValueDictionary
 
 from raftkv.client.coordination.lease_validity import now
 from raftkv.client.coordination.leasing import checked_ttl, grant, new_lease_id
 from raftkv.client.coordination.loop_tasks import EngineProvider
-from raftkv.client.operation import Operation
 from raftkv.client.transport.outcomes import too_late
-from raftkv.errors import LEASE_NOT_FOUND, ConfigError, NotFound, RequestError
-
-T = TypeVar("T")
+from raftkv.errors import LEASE_NOT_FOUND, ConfigError, RequestError
 
 Lifetime = float | timedelta
 """The TTL of a key: whole seconds, as a number or a `timedelta`."""
@@ -58,33 +54,25 @@ class SharedLease:
 
 
 class ExpiryLeases:
-    """The shared leases of one client. Use this object only on the client's event loop."""
+    """The shared leases of one client. Except for `at_hand` and `forget`, use it only on the client's event loop."""
 
     def __init__(self, home: EngineProvider) -> None:
         self._home = home
         self._leases: list[SharedLease] = []
-        """The leases in the order in which they expire."""
+        """The leases in the order in which they expire. The list is never changed, because other threads read it."""
         self._least_ttl = 0
         """The shortest TTL that the servers grant, as far as this client knows."""
         self._granting: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
         self._next_leases = set[asyncio.Task[None]]()
         """Requests for leases that will be needed soon."""
 
-    async def write(self, make: Callable[[int], Operation[T]], ttl: int, timeout: float) -> T:
-        """Write a key that expires `ttl` seconds after this call. `make` creates the request from the ID of a lease."""
-        asked_at = now()
-        end = asked_at + timeout
-        while True:
-            # In most cases, there is already a suitable lease, so this check saves the slower call of `take`.
-            shared = self._find(ttl, 1, asked_at)
-            lease = (
-                await self.take(ttl, timeout=end - now()) if shared is None else self._attach(shared, 1, ttl, asked_at)
-            )
-            try:
-                return await self._home.usable().perform(make(lease), max(0.001, end - now()))
-            except NotFound as error:
-                if not self.forget(error) or now() >= end:
-                    raise
+    def at_hand(self, ttl: int) -> int:
+        """Like `take` for one key, but return 0 if that would need a request, now or in the background."""
+        lease = self._find(ttl, 1, now())
+        if lease is None or lease.keys_left == KEYS_SPARE + 1:
+            return 0
+        lease.keys_left -= 1  # In a race between threads, the lease gets a key too many, which does no harm.
+        return lease.id
 
     async def take(self, ttl: int, *, keys: int = 1, timeout: float) -> int:
         """Return the ID of a lease that expires in `ttl` seconds, and to which `keys` further keys can be attached (at
@@ -116,14 +104,15 @@ class ExpiryLeases:
         """
         is_gone = error.message == LEASE_NOT_FOUND
         if is_gone:
-            self._leases.clear()
+            self._leases = []
         return is_gone
 
     def _find(self, ttl: int, keys: int, asked_at: float) -> SharedLease | None:
         seconds = max(ttl, self._least_ttl)
-        first = bisect_left(self._leases, asked_at + (1 - EARLY) * seconds, key=_expiry)
+        leases = self._leases
+        first = bisect_left(leases, asked_at + (1 - EARLY) * seconds, key=_expiry)
         latest = now() + seconds
-        for lease in self._leases[first:]:
+        for lease in leases[first:]:
             if lease.expires_at > latest:
                 return None
             if lease.keys_left >= keys:
@@ -155,8 +144,9 @@ class ExpiryLeases:
         granted_ttl = await grant(self._home, lease_id, ttl, timeout, counts_stops=True)
         if granted_ttl > ttl:
             self._least_ttl = granted_ttl
-        del self._leases[: bisect_left(self._leases, sent_at, key=_expiry)]
-        insort(self._leases, SharedLease(lease_id, sent_at + granted_ttl), key=_expiry)
+        leases = [lease for lease in self._leases if lease.expires_at >= sent_at]
+        insort(leases, SharedLease(lease_id, sent_at + granted_ttl), key=_expiry)
+        self._leases = leases
 
 
 def checked_lifetime(ttl: Lifetime | None, lease: SupportsIndex) -> int | None:

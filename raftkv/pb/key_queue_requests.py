@@ -90,6 +90,13 @@ def owner(prefix: bytes) -> Search:
     return found[0] if found else None
 
 
+def oldest(prefix: bytes, count: int) -> rpc_pb2.RangeRequest:
+    """Read the oldest keys below a prefix. A member that is among them has fewer than `count` members before it."""
+    request = _one_of(prefix, rpc_pb2.RangeRequest.ASCEND)
+    request.limit = min(count, PAGE_KEYS)
+    return request
+
+
 def last_before(prefix: bytes, create_revision: int) -> Search:
     """Find the key of the last member that entered before `create_revision`."""
     request = _one_of(prefix, rpc_pb2.RangeRequest.DESCEND)

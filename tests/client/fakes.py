@@ -339,6 +339,7 @@ class FakeQueue:
     """
 
     is_closed = False
+    has_compound_commands = False
 
     def __init__(self) -> None:
         self.keys: dict[bytes, int] = {}

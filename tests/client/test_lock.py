@@ -403,3 +403,20 @@ def test_a_lock_of_a_blocked_event_loop_is_lost(node: str, name: str) -> None:
 
     with pytest.raises(raftkv.LeaseLost):
         asyncio.run(block())
+
+
+@pytest.mark.parametrize("steps", range(1, 8))
+async def test_a_cancelled_request_for_a_lease_and_its_key_leaves_the_lock_free(node: str, steps: int) -> None:
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv:
+        await kv.put("cancelled", "")
+        taking = asyncio.create_task((lock := kv.lock("cancelled", ttl=600)).acquire())
+        for _ in range(steps):
+            await asyncio.sleep(0)
+
+        taking.cancel()
+        await asyncio.wait([taking])
+        if not taking.cancelled():
+            await lock.release()
+
+        async with kv.lock("cancelled", timeout=WAIT_S) as other:
+            assert other.is_held

@@ -142,6 +142,8 @@ def test_a_waiting_client_whose_key_is_deleted_queues_again(kv: raftkv.Client, n
 def disturb_first_entry(monkeypatch: pytest.MonkeyPatch, disturb: Callable[[bytes], object]) -> None:
     """Call a function with the next key that enters a queue, before its client reads the queue."""
     enter = KeyQueue.enter
+    # Otherwise, the request that enters the queue also reads it.
+    monkeypatch.setattr("raftkv.client.transport.engine.Engine.has_compound_commands", False)
 
     async def disturbed(queue: KeyQueue, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
         monkeypatch.setattr(KeyQueue, "enter", enter)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import index
@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
+from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.operation import Operation
@@ -22,7 +23,7 @@ from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, LeaseLost, RequestError
 from raftkv.pb import key_queue_requests as requests
-from raftkv.pb import rpc_pb2
+from raftkv.pb import rpc_pb2, store_pb2
 
 WATCH_START_S: Final = 1e6
 """Time for a server to accept a watch of a queue: practically no limit, since the loss of the lease ends the wait."""
@@ -37,12 +38,14 @@ class QueueEntry:
         revision: revision at which the key was created.
         lease: the ID of the lease to which the key is attached.
         seen_at: latest revision at which the client has seen the key.
+        was_free: whether the response to `enter` has shown that the member is an owner.
     """
 
     key: bytes
     revision: int
     lease: int
     seen_at: int
+    was_free: bool = False
 
     @property
     def is_held(self) -> Condition:
@@ -63,6 +66,9 @@ class KeyQueue:
         timeout: seconds for each call.
     """
 
+    _slots = 1
+    """The number of members that are owners at the same time."""
+
     def __init__(self, home: EngineProvider, name: Key, *, timeout: float) -> None:
         self.prefix = requests.prefix_of(to_bytes(name, "name"))
         self._home = home
@@ -74,19 +80,33 @@ class KeyQueue:
 
     async def enter(self, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
         """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value."""
-        lease_id = index(lease)
+        lease_id = lease.id if lease.is_presumed else index(lease)
         request = requests.enter(self.prefix, lease_id, value)
         key = request.compare[0].key
         while True:
-            done = await repeated(self._home, lambda: calls.txn(request), self._timeout)
+            done, front = await self._write_and_look(request, lease)
             if done.succeeded:
-                return QueueEntry(key, done.revision, lease_id, done.revision), value
+                place = QueueEntry(key, done.revision, lease_id, done.revision)
+                return replace(place, was_free=any(map(place.is_same, front))), value
             (found,) = done.responses
             assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
             assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
             if self.has_member(found.first):
                 return QueueEntry(key, found.first.create_revision, lease_id, done.revision), found.first.value
             await repeated(self._home, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout)
+
+    async def _write_and_look(self, txn: rpc_pb2.TxnRequest, lease: AsyncLease) -> tuple[TxnResult, Sequence[KeyValue]]:
+        """Apply a transaction. If the cluster can, the same request grants a presumed lease, and reads the oldest keys,
+        as many as there can be owners.
+        """
+        if not (lease.is_presumed or self._home.usable().has_compound_commands):
+            return await repeated(self._home, lambda: calls.txn(txn), self._timeout), ()
+        front = requests.oldest(self.prefix, self._slots)
+        ttl = lease.ttl if lease.is_presumed else 0
+        request = store_pb2.LeaseTxnRequest(txn=txn, lease=lease.id, grant_ttl=ttl, then_read=front)
+        done = await repeated(self._home, lambda: lease_calls.txn(request), self._timeout)
+        lease.confirm(done.ttl)
+        return calls.txn_result(done.txn), [calls.key_value(found) for found in done.read.kvs]
 
     async def entered(
         self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
@@ -144,19 +164,24 @@ class KeyQueue:
         while seen is not None and not await self._has_left(seen):
             seen = await self._look(seen)
 
-    async def leave(self, place: QueueEntry, *, timeout: float) -> bool:
-        """Delete the member's key. Returns False if another client has deleted the key."""
+    async def leave(self, place: QueueEntry, *, timeout: float, revokes: bool = False) -> bool:
+        """Delete the member's key. Returns False if another client has deleted the key.
+
+        With `revokes`, which needs `Engine.has_compound_commands`, the same request revokes the key's lease.
+        """
         request = requests.leave(place.key, place.revision, lease=place.lease)
         attempts = 0
 
-        def attempt() -> Operation[TxnResult]:
+        def attempt() -> Operation[Any]:
             nonlocal attempts
             attempts += 1
+            if revokes:
+                return lease_calls.txn(store_pb2.LeaseTxnRequest(txn=request, lease=place.lease, revokes=True))
             return calls.txn(request)
 
         done = await repeated(self._home, attempt, timeout)
         # An earlier attempt might have deleted the key, although its response was lost.
-        return done.succeeded or attempts > 1
+        return (done.txn if revokes else done).succeeded or attempts > 1
 
     def watch(self, key: bytes | None, *, revision: int) -> AsyncWatch:
         """Watch one key, or all keys of this queue."""

@@ -95,6 +95,7 @@ class AsyncLease:
         self._is_elsewhere = False
         """Whether this is a child process after a fork, and the lease belongs to the parent process."""
         self._is_to_be_revoked = False
+        self._presumed_at: float | None = None
         self._renews = renew
         self._ttl = checked_ttl(ttl)
         self._timeout = timeout
@@ -121,6 +122,11 @@ class AsyncLease:
     def is_granted(self) -> bool:
         """Whether the cluster has granted the lease. It might have ended since."""
         return self._given is not None
+
+    @property
+    def is_presumed(self) -> bool:
+        """Whether the lease has an ID, but its grant is not confirmed yet; see `presume`."""
+        return self._presumed_at is not None
 
     @property
     def id(self) -> int:
@@ -178,6 +184,20 @@ class AsyncLease:
             raise
         self._given = LeaseValidity(lease_id, ttl, sent_at=sent_at)
         self._home.add(self)
+
+    def presume(self) -> None:
+        """Choose the ID of a lease that the caller requests together with a key. The lease can be revoked from now on,
+        since the key might exist even if the request fails. Renewals begin with `confirm`.
+        """
+        self._presumed_at = now()
+        self._given = LeaseValidity(new_lease_id(), self._ttl, sent_at=self._presumed_at)
+        self._home.add(self)
+
+    def confirm(self, ttl: int) -> None:
+        """Record the grant of a presumed lease, unless it was given up meanwhile."""
+        if self._presumed_at is not None and not self._is_to_be_revoked and not self._is_client_closed:
+            self._given, self._presumed_at = LeaseValidity(self.id, ttl, sent_at=self._presumed_at), None
+            self.use(self._home.usable())
 
     async def _undo(self, granting: asyncio.Future[int], lease_id: int) -> None:
         """Revoke a lease whose caller was cancelled while it was being granted."""
@@ -274,7 +294,7 @@ class AsyncLease:
         """Start renewing the lease on `engine`. If its revocation is still pending, revoke it instead."""
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
-        else:
+        elif not self.is_presumed:
             self._keeper = engine.spawn(self._keep(engine))
 
     def end_with_client(self) -> Operation[None] | None:
@@ -285,7 +305,7 @@ class AsyncLease:
 
     def leave_to_parent(self) -> None:
         """In a child process after a fork, stop using the lease, because it belongs to the parent process."""
-        self._is_elsewhere = True
+        self._is_elsewhere, self._presumed_at = True, None
         self.validity.abandon("it belongs to the process that this one was forked from")
 
     async def _keep(self, engine: Engine) -> None:

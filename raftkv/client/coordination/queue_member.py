@@ -267,12 +267,13 @@ class AsyncQueueMember:
 
     async def _come_first(self, value: bytes, *, is_patient: bool) -> bool:
         """Wait for the first place. Unless `is_patient`, return False if another member has it."""
-        # The previous lease has ended, so request a new one.
-        if self._lends is None and self._lease.is_granted and self._lease.validity.is_over:
-            self._lease = self._make_lease()
         lease = self._lease
+        if self._lends is None and lease.is_granted and not lease.is_presumed and lease.validity.is_over:
+            lease = self._lease = self._make_lease()
         if not is_patient and self._turn.left_behind is None and await self._queue.is_full():
             return False
+        if self._lends is None and not lease.is_granted and self._home.usable().has_compound_commands:
+            lease.presume()
         await lease.start()
         await self._delete_left_behind(self._timeout)
         first: QueueEntry | None = None
@@ -281,7 +282,8 @@ class AsyncQueueMember:
             self._place = None
             self._entering = asyncio.ensure_future(self._queue.enter(lease, value))
             try:
-                place, current = await lease.while_ours(asyncio.shield(self._entering))
+                entered = asyncio.shield(self._entering)
+                place, current = await (entered if lease.is_presumed else lease.while_ours(entered))
             except NotFound:
                 if has_entered:  # The key has ended with the lease, before a renewal could notice this.
                     lease.validity.end("the server reports that it expired or was revoked", is_lost=True)
@@ -291,9 +293,9 @@ class AsyncQueueMember:
             self._place = place
             if current != value:
                 await lease.while_ours(self._queue.set_value(place, lease, value))
-            if not is_patient and not await self._queue.is_first(place):
+            if not (is_patient or place.was_free) and not await self._queue.is_first(place):
                 return False
-            first = await lease.while_ours(self._queue.turn(place))
+            first = place if place.was_free else await lease.while_ours(self._queue.turn(place))
         lease.require()
         self._hold = Ownership(self._home, self._queue, first, lease.validity, on_lost=self._was_lost)
         self._hold.begin()
@@ -339,13 +341,13 @@ class AsyncQueueMember:
                 if self._lends is not None:
                     return await self._delete_left_behind(timeout)
                 if owned is None or not is_valid:
+                    if entering is not None and lease.is_presumed:  # The revocation must not overtake the grant.
+                        lease.stop_renewing("it was released")
+                        if not entering.done():
+                            await asyncio.wait((entering,))
                     await lease.release()
                     return True
-                lease.stop_renewing("it was released")
-                try:
-                    return await self._queue.leave(owned.place, timeout=timeout)
-                finally:
-                    lease.revoke_soon("it was released")
+                return await self._leave_with_lease(owned.place, lease, timeout)
             finally:
                 self._turn.give_back(number)
 
@@ -354,6 +356,21 @@ class AsyncQueueMember:
         except Cancelled:
             self._turn.give_back(number)
             raise
+
+    async def _leave_with_lease(self, place: QueueEntry, lease: AsyncLease, timeout: float) -> bool:
+        """Delete the key, and revoke its lease: in the same request if possible, and otherwise in the background."""
+        lease.stop_renewing("it was released")
+        is_revoked = False
+        try:
+            revokes = self._home.usable().has_compound_commands
+            was_there = await self._queue.leave(place, timeout=timeout, revokes=revokes)
+            is_revoked = revokes
+            return was_there
+        finally:
+            if is_revoked:
+                self._home.discard(lease)
+            else:
+                lease.revoke_soon("it was released")
 
     async def _delete_left_behind(self, timeout: float) -> bool:
         """Delete the key that an earlier turn might have left behind. It is attached to the caller's lease, and would

@@ -274,6 +274,11 @@ class Runner:
         self._users.discard(user)
 
     @property
+    def has_compound_commands(self) -> bool:
+        engine = self._engine
+        return engine is not None and engine.has_compound_commands
+
+    @property
     def is_closed(self) -> bool:
         return self._closed
 

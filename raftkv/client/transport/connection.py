@@ -45,6 +45,7 @@ class Connection:
         refusal: why the attempt to connect failed; empty if unknown.
         batches: whether the server supports batches; None: unknown.
         sessions: whether the server has sessions; None: unknown.
+        cluster_version: as the last response to a batch has reported it; 0: unknown.
         batches_in_flight: number of batches without an answer.
         unary_calls_in_flight: number of calls without a response.
         retired: whether the connection accepts no new calls and is closed after the last response.
@@ -55,6 +56,7 @@ class Connection:
         self.refusal = ""
         self.batches: bool | None = None
         self.sessions: bool | None = None
+        self.cluster_version = 0
         self.batches_in_flight = 0
         self.unary_calls_in_flight = 0
         self.retired = False

@@ -46,6 +46,7 @@ from raftkv.errors import (
     Unserved,
 )
 from raftkv.pb import store_pb2
+from raftkv.version import COMPOUND_COMMANDS
 
 T = TypeVar("T")
 
@@ -95,6 +96,14 @@ class Engine:
     @property
     def is_closed(self) -> bool:
         return self._closed
+
+    @property
+    def has_compound_commands(self) -> bool:
+        """Whether the current server is known to accept `INCREMENT` and `LEASE_TXN`. Can be read on any thread."""
+        current = self._pool.current
+        if current is None or not current.is_ready:
+            return False
+        return current.cluster_version >= COMPOUND_COMMANDS and current.sessions is not False
 
     # For callers.
 
@@ -235,9 +244,9 @@ class Engine:
             if connection is None or not connection.is_ready:
                 self._reconnect(connection)
                 break
-            if head.in_doubt and connection.batches is False:
+            if (head.in_doubt or not head.kind.path) and connection.batches is False:
                 queue.pop().fail(
-                    Unavailable(f"{connection.address} does not support sessions", outcome=Outcome.UNKNOWN)
+                    Unavailable(f"{connection.address} does not support sessions", outcome=head.outcome_unsent)
                 )
             elif head.alone or connection.batches is False:
                 if connection.unary_calls_in_flight >= limits.unary_flights_max:
@@ -366,7 +375,7 @@ class Engine:
     # Results and failures.
 
     def _batch_answered(self, call: InFlightCall, response: store_pb2.BatchResponse) -> None:
-        call.connection.batches = True
+        call.connection.batches, call.connection.cluster_version = True, response.cluster_version
         operations, answers = call.operations, response.answers
         if len(answers) != len(operations):
             message = f"{call.connection.address} gave {len(answers)} answers to {len(operations)} operations"
