@@ -70,6 +70,7 @@ ALLOWED_ALWAYS: dict[str, set[str]] = {
         "extras",
         "pb",
         "version",
+        "net.blocking_channel",
         "net.client_tls",
         "net.connect_reason",
         "net.connecting",

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
 
 MESSAGE_BYTES_MAX: Final = 2**32
-PIECE_BYTES: Final = 1 << 18
+PIECE_BYTES: Final = 1 << 16
 PING_AFTER_S: Final = 6.0
 """Minimum silence before a ping. etcd disconnects clients that ping more often than every five seconds."""
 NO_ANSWER: Final = "no answer in time"
@@ -66,6 +66,11 @@ class Call(Stream):
     def finish(self) -> None:
         """Tell the server that no more messages follow."""
         self.carrier.end(self, None)
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether `read` would return or raise without waiting."""
+        return bool(self._read) or self.end is not None
 
     def read(self, deadline: float | None = None, wake: socket.socket | None = None) -> bytes | None:
         """Wait for the next message.
@@ -234,6 +239,11 @@ class Channel:
             with suppress(OSError):
                 self._send()
             self._lose("the client closed the connection")
+
+    def abort(self) -> None:
+        """Close the socket without sending queued data."""
+        self._is_open = False
+        self._socket.close()
 
     def exchange(self, deadline: float | None, wake: socket.socket | None = None) -> bool:
         """Send the data that is queued for the server, and wait until the server sends data.

@@ -2,5 +2,5 @@
 
 Ctrl-C can interrupt a waiting thread at any step. The thread therefore waits only on a plain `threading.Lock`
 (`LoopCall`), and never keeps a lock that the event loop needs. `forwarding.py` derives the blocking methods from the
-asyncio ones.
+asyncio ones. A call that is alone is sent on its own thread (`direct_line.py`).
 """

@@ -26,9 +26,12 @@ from raftkv.client.coordination.loop_tasks import LoopTask
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.check_monkeypatching import check_threads
+from raftkv.client.threads.direct_line import DirectLine
 from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.access import Access
-from raftkv.client.transport.engine import Engine, closed_error
+from raftkv.client.transport.batch_stream import Answer
+from raftkv.client.transport.engine import Engine, closed_error, unanswered_error
+from raftkv.client.transport.operation_queue import InFlightCall
 from raftkv.errors import Cancelled, Outcome
 
 T = TypeVar("T")
@@ -144,6 +147,7 @@ class Runner:
         self._access = access
         self._created_in = os.getpid()
         self._limits = limits
+        self._line = DirectLine(access, limits.stall_s)
         self._process = self._created_in
         self._locks = {self._process: threading.RLock()}
         """Each process has its own lock, because a fork can copy one that another thread holds."""
@@ -175,7 +179,25 @@ class Runner:
 
     def perform(self, operation: Operation[T], timeout: float) -> T:
         """Send an operation, and sleep until its result arrives; see `Engine.perform`."""
-        return self.begin(operation, timeout)()
+        operation.deadline = time.monotonic() + timeout
+        self.notice_fork()
+        engine = self._engine
+        connection = None if engine is None or self._inbox or self._loop is None else engine.idle_connection
+        response = None if connection is None else self._line.perform(operation, connection, self._hand_over)
+        if response is None:
+            response = self._answer(operation, *self._submit(operation))
+        return operation.convert(response)
+
+    def _hand_over(self, call: InFlightCall, answer: Answer | None) -> Any:
+        (operation,) = call.operations
+        assert isinstance(operation.waiter, ThreadWaiter), "a thread has made the call"
+        with self._lock:
+            try:
+                loop, engine = self._running(), self.usable()
+            except Cancelled:
+                raise unanswered_error(operation) from None
+            loop.call_soon_threadsafe(engine.take_over, call, answer)
+        return self._answer(operation, operation.waiter, engine)
 
     def begin(self, operation: Operation[T], timeout: float) -> Callable[[], T]:
         """Send an operation. Returns a function that blocks the calling thread until the operation's result arrives."""
@@ -327,6 +349,8 @@ class Runner:
             if self._engine is not None:
                 _of_parent.append((self._loop, self._engine))
             self._thread = self._loop = self._engine = self._stop = None
+            self._line.abort()
+            self._line = DirectLine(self._access, self._limits.stall_s)
             self._inbox, self._told, self._drain_s = deque(), False, 0.0
             self._users = {user for user in self._users if user.leave_to_parent()}
             self._process, self._locks = process, {process: self._locks[process]}
@@ -399,8 +423,9 @@ class Runner:
         if not beginning.is_given_up:
             self._submit_all()
         if self._drain_s:
-            await engine.drain(self._drain_s)
+            await engine.drain(self._drain_s, lambda: self._line.is_busy)
         await engine.close(self._end_users() if self._closed else ())
+        self._line.hang_up()
 
     def _restart_users(self) -> None:
         """Restart the tasks on a new event loop. They need `usable`, so `_engine` must be set."""

@@ -146,8 +146,7 @@ class BatchStream:
         while self._unsent and self._is_taken and self._call.has_room and self._is_open:
             number = next(iter(self._unsent))
             batch = self._unsent.pop(number)
-            hold_ms = min(max(1, round((self._awaited[number][0] - time.monotonic()) * 1000)), _HOLD_MAX_MS)
-            self._call.say(store_pb2.NumberedRequest(number=number, hold_ms=hold_ms, batch=batch).SerializeToString())
+            self._call.say(numbered(number, batch, self._awaited[number][0]))
 
     def _hear(self, raw: bytes) -> None:
         """Process an answer."""
@@ -157,25 +156,13 @@ class BatchStream:
             self._end(unreadable(self._address, error))
             self._call.cancel()
             return
-        answer: Answer
-        if landed.WhichOneof("result") == "failure":
-            answer = failure_in_answer(landed.failure)
-        else:
-            try:
-                answer = store_pb2.BatchResponse.FromString(landed.response)
-            except DecodeError as error:
-                answer = unreadable(self._address, error)
-        self._settle(landed.number, answer)
+        self._settle(landed.number, answer_in(landed, self._address))
         if not self._is_taken:
             self._is_taken = True
             self._send()
 
     def _hear_end(self, end: End) -> None:
-        failure = _ENDED if end.code is Code.OK else failure_of(end)
-        if self._is_taken and not end.declared:
-            # A proxy can end a running stream with a status that would refuse a unary call before it has any effect.
-            failure = replace(failure, outcome=Outcome.UNKNOWN)
-        self._end(failure)
+        self._end(failure_of_stream(end, is_taken=self._is_taken))
 
     def _end(self, failure: Failure) -> None:
         if not self._is_open:
@@ -190,3 +177,27 @@ class BatchStream:
             is_to_go_on = number in self._unsent and self._is_taken and failure is not _CLOSED
             self._settle(number, replace(failure, code=Code.UNAVAILABLE) if is_to_go_on else failure)
         self._unsent.clear()
+
+
+def numbered(number: int, batch: bytes, deadline: float) -> bytes:
+    """Return the message that carries an encoded batch."""
+    hold_ms = min(max(1, round((deadline - time.monotonic()) * 1000)), _HOLD_MAX_MS)
+    return store_pb2.NumberedRequest(number=number, hold_ms=hold_ms, batch=batch).SerializeToString()
+
+
+def answer_in(landed: store_pb2.NumberedResponse, address: str) -> Answer:
+    if landed.HasField("failure"):
+        return failure_in_answer(landed.failure)
+    try:
+        return store_pb2.BatchResponse.FromString(landed.response)
+    except DecodeError as error:
+        return unreadable(address, error)
+
+
+def failure_of_stream(end: End, *, is_taken: bool) -> Failure:
+    """Return what the end of a stream means for its unanswered batches. `is_taken`: the server had accepted it."""
+    failure = _ENDED if end.code is Code.OK else failure_of(end)
+    if is_taken and not end.declared:
+        # A proxy can end a running stream with a status that would refuse a unary call before it has any effect.
+        return replace(failure, outcome=Outcome.UNKNOWN)
+    return failure

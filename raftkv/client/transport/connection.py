@@ -42,6 +42,7 @@ class Connection:
 
     Attributes:
         address: "HOST:PORT", or "https://HOST:PORT" for TLS.
+        loop: the event loop to which the connection belongs.
         refusal: why the attempt to connect failed; empty if unknown.
         batches: whether the server supports batches; None: unknown.
         sessions: whether the server has sessions; None: unknown.
@@ -53,6 +54,7 @@ class Connection:
 
     def __init__(self, address: str, access: Access) -> None:
         self.address = address
+        self.loop = asyncio.get_running_loop()
         self.refusal = ""
         self.batches: bool | None = None
         self.sessions: bool | None = None
@@ -195,7 +197,7 @@ class Connection:
             login.token = None
         self._token = login.token
 
-    def _metadata(self) -> tuple[tuple[str, str], ...]:
+    def metadata(self) -> tuple[tuple[str, str], ...]:
         return (("token", self._token),) if self._token else ()
 
     async def stream(self, path: str, *, metadata: Sequence[tuple[str, str]] = ()) -> GrpcCall:
@@ -205,7 +207,7 @@ class Connection:
             CallFailed: the connection has ended.
         """
         channel = self._free_channel() or await self._another_channel()
-        return channel.begin(path, metadata=(*metadata, *self._metadata()))
+        return channel.begin(path, metadata=(*metadata, *self.metadata()))
 
     async def responses(self, path: str, request: bytes) -> GrpcCall:
         """Begin a call with one request and a stream of responses, all encoded.
@@ -223,7 +225,7 @@ class Connection:
             kind = kind.otherwise
         try:
             channel = self._free_channel() or await self._another_channel()
-            metadata = self._metadata()
+            metadata = self.metadata()
             return kind.parse(
                 await channel.ask(kind.path, request, timeout, metadata=metadata, is_stream=kind.is_stream)
             )

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -105,7 +105,35 @@ class Engine:
             return False
         return current.cluster_version >= COMPOUND_COMMANDS and current.sessions is not False
 
+    @property
+    def idle_connection(self) -> Connection | None:
+        """The current connection, if it takes batches and no operation is in progress. Can be read on any thread."""
+        current = self._pool.current
+        if current is None or self._in_flight or self._queue or self._closed:
+            return None
+        return current if current.batches and current.is_ready and current.token is not None else None
+
     # For callers.
+
+    def take_over(self, call: InFlightCall, answer: store_pb2.BatchResponse | Failure | None) -> None:
+        """Continue an operation whose first attempt, on its caller's thread, had no result. None means silence."""
+        (operation,) = call.operations
+        operation.was_sent = True
+        if self._closed:
+            operation.fail(unanswered_error(operation))
+            return
+        call.connection.batches_in_flight += 1
+        self._arm(operation.deadline)
+        if answer is not None:
+            self._ended(call, answer)
+            return
+        self._in_flight.add(call)
+        self._expire(call, time.monotonic())
+        if operation.waiter.done():
+            self._leave_if_stalled(call, time.monotonic())
+        else:
+            self._leave_stalled(call)
+        self._landed(call)
 
     async def perform(self, operation: Operation[T], timeout: float) -> T:
         """Send a new operation, and wait for its result. `timeout` includes the wait for space in the queue.
@@ -185,10 +213,10 @@ class Engine:
             self._watch_pool = WatchPool(self._pool.another())
         return self._watch_pool
 
-    async def drain(self, timeout: float) -> None:
-        """Wait until no operation is queued or in flight, for at most `timeout` seconds."""
+    async def drain(self, timeout: float, is_busy: Callable[[], bool] = bool) -> None:
+        """Wait until no operation is queued or in flight, and until not `is_busy`, for at most `timeout` seconds."""
         end = time.monotonic() + timeout
-        while (self._queue or self._in_flight or self._others) and time.monotonic() < end:  # noqa: ASYNC110 - rare
+        while (self._queue or self._in_flight or self._others or is_busy()) and time.monotonic() < end:  # noqa: ASYNC110 - rare
             await asyncio.sleep(_DRAIN_STEP_S)
 
     async def close(self, last: Sequence[Operation[Any]] = ()) -> None:
@@ -207,8 +235,7 @@ class Engine:
             operation.fail(closed_error(operation.outcome_unsent))
         for call in self._in_flight:
             for operation in call.operations:
-                outcome = Outcome.NOT_APPLIED if operation.kind.reads else Outcome.UNKNOWN
-                operation.fail(Cancelled("the client was closed before the answer came", outcome=outcome))
+                operation.fail(unanswered_error(operation))
         await asyncio.sleep(0)  # Before the tasks are cancelled, let them process the results of their operations.
         tasks = [*self._others, *self._beside, *([self._connecting] if self._connecting else [])]
         for task in tasks:
@@ -561,8 +588,10 @@ class Engine:
 
     def _leave_if_stalled(self, stalled: InFlightCall, now: float) -> None:
         """Leave the server of a call if it was silent for too long, and send its repeatable operations elsewhere."""
-        if self._stall_check_at(stalled) > now:
-            return
+        if self._stall_check_at(stalled) <= now:
+            self._leave_stalled(stalled)
+
+    def _leave_stalled(self, stalled: InFlightCall) -> None:
         self._trouble = f"{stalled.connection.address} accepts calls and does not answer"
         self._leave(stalled.connection)
         if self._watch_pool is not None:
@@ -575,6 +604,12 @@ class Engine:
                     operation.in_doubt |= not operation.kind.reads
                 call.moved = True
                 self._queue.put_back(moving)
+
+
+def unanswered_error(operation: Operation[Any]) -> Cancelled:
+    """Return the error for an operation that was in flight when the client was closed."""
+    outcome = Outcome.NOT_APPLIED if operation.kind.reads else Outcome.UNKNOWN
+    return Cancelled("the client was closed before the answer came", outcome=outcome)
 
 
 def closed_error(outcome: Outcome = Outcome.NOT_APPLIED) -> Cancelled:

@@ -1,0 +1,202 @@
+"""Sends a blocking call on the calling thread, if the client has no other call in progress.
+
+    thread ─► DirectLine ═► the engine's current server ─► result
+                  └─ anything but a result ─► Engine.take_over ─► error, or further attempts
+
+Waking the event loop and being woken by it would cost more than the rest of the call. The thread cannot run the event
+loop itself, because a signal handler may raise an exception at any step. The line therefore has its own connection and
+session, which it discards after such an exception. It makes only the first attempt. The engine chooses the server, logs
+in, interprets failures, and repeats operations.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from raftkv.client.operation import OPEN_SESSION, SIGNALS_S, Operation, ThreadWaiter, batch_request
+from raftkv.client.transport.access import Access
+from raftkv.client.transport.batch_stream import Answer, answer_in, failure_of_stream, numbered
+from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.operation_queue import NEVER, InFlightCall
+from raftkv.client.transport.outcomes import unreadable
+from raftkv.client.transport.session import Session
+from raftkv.errors import Code, ConfigError
+from raftkv.net.blocking_channel import Call, Channel
+from raftkv.net.grpc_status import CallEnded, End, NotConnected
+from raftkv.pb import paths, store_pb2
+
+CALLS_BEFORE: Final = 16
+"""The line opens after this many lone calls, so that a client with few calls needs no second connection."""
+CALLS_AFTER_FAILURE: Final = 1000
+"""Further calls before the next attempt if the line cannot be opened."""
+IDLE_S: Final = 5.0
+"""After a longer pause, the connection is closed. It sends no pings, so a firewall might have dropped it."""
+OPEN_S: Final = 0.25
+"""Time limit for each step of opening: the lookup, the connection, the stream, and the session."""
+LOOK_S: Final = 0.1
+"""Interval at which the event loop checks an open line. A stopping server waits for its clients to disconnect."""
+REQUEST_BYTES_MAX: Final = 32 * 1024
+
+HandOver = Callable[[InFlightCall, Answer | None], Any]
+"""Passes a call to `Engine.take_over`, and waits for the response to its operation."""
+
+
+class DirectLine:
+    """A blocking stream of batches, which one thread at a time uses."""
+
+    def __init__(self, access: Access, stall_s: float) -> None:
+        self._access = access
+        self._stall_s = stall_s if len(access.endpoints) > 1 else NEVER
+        self._user: dict[None, object] = {}
+        """Holds the current user. Unlike with a lock, an interrupted thread can tell whether it had got its turn."""
+        self._channel: Channel | None = None
+        self._stream: Call | None = None
+        self._beside: tuple[Connection, str | None] | None = None
+        """The engine's connection and the login token with which the stream was opened."""
+        self._session: Session | None = None
+        self._number = 0
+        self._calls = 0
+        self._used_at = 0.0
+
+    def perform(self, operation: Operation[Any], connection: Connection, hand_over: HandOver) -> Any:
+        """Send an operation to the server of `connection`, and return its response; None if it was not sent."""
+        if operation.alone or len(operation.request) > REQUEST_BYTES_MAX or self._access.channels is not None:
+            return None
+        waiter = operation.waiter = ThreadWaiter()
+        try:
+            if self._user.setdefault(None, operation) is not operation or not self._prepare(operation, connection):
+                return None
+            return self._perform(operation, connection, hand_over)
+        except BaseException:
+            if self._user.get(None) is operation and not waiter.done():
+                self._session = None
+                self.abort()
+            raise
+        finally:
+            if self._user.get(None) is operation:
+                self._user.clear()
+                if connection.retired:
+                    self.hang_up()
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._user)
+
+    def hang_up(self) -> None:
+        """Close the connection, unless it is in use. Its user closes it if the engine's connection is retired."""
+        turn = object()
+        if self._user.setdefault(None, turn) is turn:
+            try:
+                self.abort()
+            finally:
+                self._user.clear()
+
+    def _look(self, channel: Channel, connection: Connection) -> None:
+        """On the event loop, hang up as soon as the line is idle or the engine's connection has ended."""
+        if channel is self._channel:
+            if not connection.is_ready or time.monotonic() - self._used_at > IDLE_S:
+                self.hang_up()
+            connection.loop.call_later(LOOK_S, self._look, channel, connection)
+
+    def abort(self) -> None:
+        """Close the socket without sending anything. Only the line's user or a forked child may call this."""
+        channel, self._beside, self._stream, self._channel = self._channel, None, None, None
+        self._calls = min(self._calls, 0)
+        if channel is not None:
+            channel.abort()
+
+    def _prepare(self, operation: Operation[Any], connection: Connection) -> bool:
+        """Return whether the line is ready for an operation, after opening it if that is due."""
+        now = time.monotonic()
+        if now - self._used_at > IDLE_S or (self._channel is not None and not self._is_open(connection)):
+            self.abort()
+        self._used_at = now
+        self._calls += 1
+        needs_session = not operation.kind.reads and (self._session is None or not self._session.is_fresh)
+        if self._stream is not None and not needs_session:
+            return True
+        if self._calls <= CALLS_BEFORE or operation.deadline - now < 3 * OPEN_S:
+            return False
+        try:
+            self._open(connection, needs_session=needs_session)
+        except (NotConnected, CallEnded, DecodeError, ConfigError):  # The engine reports what affects it, too.
+            self._calls = -CALLS_AFTER_FAILURE
+            self.abort()
+        return self._is_open(connection)
+
+    def _is_open(self, connection: Connection) -> bool:
+        channel, stream = self._channel, self._stream
+        if channel is None or stream is None or self._beside != (connection, connection.token):
+            return False
+        return channel.is_open and not stream.is_readable
+
+    def _open(self, connection: Connection, *, needs_session: bool) -> None:
+        metadata = connection.metadata()
+        if self._channel is None:
+            self._beside = connection, connection.token
+            self._channel = Channel(connection.address, self._access.tls, timeout_s=OPEN_S)
+            with suppress(RuntimeError):  # If the event loop is closed, the connection is retired.
+                connection.loop.call_soon_threadsafe(self._look, self._channel, connection)
+            self._stream = self._with_room().begin(paths.BATCHES, metadata=metadata)
+            self._stream.read(time.monotonic() + OPEN_S)
+        channel = self._with_room()
+        if needs_session:
+            opened = OPEN_SESSION.parse(channel.ask(OPEN_SESSION.path, b"", metadata=metadata, timeout_s=OPEN_S))
+            self._session = Session(opened.session, opened.ttl_ms / 1000)
+
+    def _with_room(self) -> Channel:
+        if self._channel is None or not self._channel.is_open:
+            raise NotConnected("the server accepts no further call")
+        return self._channel
+
+    def _perform(self, operation: Operation[Any], connection: Connection, hand_over: HandOver) -> Any:
+        session = None if operation.kind.reads else self._session
+        if session is not None:
+            session.number_all((operation,))
+        answer = self._exchange(operation, connection)
+        if isinstance(answer, store_pb2.BatchResponse) and len(answers := answer.answers) == 1:
+            connection.cluster_version = answer.cluster_version
+            if (only := answers[0]).HasField(operation.kind.name):
+                operation.settle(None)
+                if session is not None:
+                    session.used()
+                return getattr(only, operation.kind.name)
+        else:
+            self.abort()
+        call = InFlightCall(connection, [operation], batched=True)
+        call.started = self._used_at
+        try:
+            return hand_over(call, answer)
+        finally:
+            if operation.session is not session or not operation.waiter.done():  # It has expired, or is still in use.
+                self._session = None
+
+    def _exchange(self, operation: Operation[Any], connection: Connection) -> Answer | None:
+        """Return None if the server is silent for too long, or if the engine has left it."""
+        channel, stream = self._channel, self._stream
+        assert channel is not None and stream is not None, "the line is not open"  # noqa: PT018
+        self._number += 1
+        stream.send(numbered(self._number, batch_request((operation,)), operation.deadline))
+        now = heard_at = time.monotonic()
+        while True:
+            has_heard = channel.exchange(min(operation.deadline, heard_at + self._stall_s, now + SIGNALS_S))
+            if stream.is_readable:
+                break
+            now = time.monotonic()
+            heard_at = now if has_heard else heard_at
+            is_left = connection.retired or not connection.is_ready
+            if now >= min(operation.deadline, heard_at + self._stall_s) or (is_left and not has_heard):
+                return None
+        try:
+            if (raw := stream.read()) is None:
+                return failure_of_stream(End(Code.OK, ""), is_taken=True)
+            return answer_in(store_pb2.NumberedResponse.FromString(raw), connection.address)
+        except CallEnded as ended:
+            return failure_of_stream(ended.end, is_taken=True)
+        except DecodeError as error:
+            return unreadable(connection.address, error)
