@@ -15,7 +15,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.client import Attempt, Client, KeyValue
+from raftkv.client import Client, KeyValue
+from raftkv.client.counters import Write, increment_of
+from raftkv.client.threads.forwarding import finished
 from raftkv.client.ttl_leases import EARLY
 
 NEVER: Final = 99_999_999_999.0
@@ -57,18 +59,42 @@ def entry_in(item: KeyValue | None) -> Entry | None:
 def update(kv: Client, key: str, change: Callable[[KeyValue | None], Entry | None]) -> Entry | None:
     """Replace the entry of a key atomically, and return the new entry.
 
-    `change` gets the key, and returns the new entry or None to write nothing. It is called again after a conflict.
+    `change` gets the key, and returns the new entry or None to write nothing; see `counters.Change`.
     """
+    new: Entry | None = None
 
-    def attempt_change(attempt: Attempt) -> Entry | None:
-        item = attempt.get(key)
+    def write_of(item: KeyValue | None) -> Write | None:
+        nonlocal new
         old, new = entry_in(item), change(item)
         if new is None:
             return None
-        if item is not None and old is not None and old.expires_at == new.expires_at:
-            attempt.put(key, bytes(new), lease=item.lease)
-        else:
-            attempt.put(key, bytes(new), ttl=new.ttl)
-        return new
+        if old is not None and old.expires_at == new.expires_at:
+            return Write(bytes(new))
+        return Write(bytes(new), lease=0, ttl=new.ttl)
 
-    return kv.transact(attempt_change)
+    finished(kv.sender.change(key.encode(), write_of, None, reads_first=True))
+    return new
+
+
+def add(
+    kv: Client, key: str, by: int, *, head: bytes | Entry = b"", tail: bytes = b"", most: int | None = None
+) -> KeyValue | None:
+    """Let the store add to the number in an entry that has not expired, so that processes do not conflict.
+
+    Args:
+        kv: the client.
+        key: the entry's key.
+        by: the amount.
+        head: the data before the number. An `Entry` must match exactly; of bytes, only the length is certain to.
+        tail: what follows the number.
+        most: the highest allowed result.
+
+    Returns:
+        The new value and version. None if nothing was added, for whatever reason; the caller then uses `update`.
+    """
+    if not kv.sender.can_add(by, most or 0):
+        return None
+    low, high = (bytes(head if isinstance(head, Entry) else Entry(head, at)) for at in (time.time(), NEVER))
+    request = increment_of(key=key.encode(), by=by, most=most, head_min=low, head_max=high, tail=tail)
+    done = finished(kv.sender.send(request, None))
+    return KeyValue(key.encode(), done.value, 0, 0, done.version) if done.result == done.ADDED else None

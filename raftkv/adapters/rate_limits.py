@@ -17,7 +17,7 @@ from typing import Any, Final
 from limits.storage import MovingWindowSupport, SlidingWindowCounterSupport, Storage
 
 from raftkv.adapters.clients import Store
-from raftkv.adapters.entries import Entry, entry_in, time_bytes, update
+from raftkv.adapters.entries import Entry, add, entry_in, time_bytes, update
 from raftkv.client import Json, KeyValue, RangeResult
 from raftkv.client.transaction import TxnOperation
 from raftkv.errors import RaftkvError, RequestError
@@ -76,11 +76,13 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
             if old is not None and amount == 1:
                 return None  # Another process has just begun the window.
             count = amount + (0 if item is None or old is None else _count_in(item))
-            version = 1 if item is None else item.version + 1
+            version = 1 if item is None else item.version + bool(item.mod_revision)  # See `counters.Change`.
             return Entry(b"%d" % (count - version), time.time() + expiry if old is None else old.expires_at)
 
         while True:
-            if amount == 1 and (counted := self._count_hit(name)) is not None:
+            # The version of the key counts one of the hits.
+            counted = self._count_hit(name) if amount == 1 else add(self._store.kv, name, amount - 1)
+            if counted is not None:
                 return _count_in(counted)
             if update(self._store.kv, name, added) is not None:
                 return count
@@ -117,7 +119,16 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
                 return None
             return Entry(bytes(Json([window, previous, current + amount])), (window + 2) * expiry)
 
-        return update(self._store.kv, self._key("sliding", key), acquired) is not None
+        kv, name = self._store.kv, self._key("sliding", key)
+        if kv.sender.can_add(amount) and (item := kv.get(name)) is not None:
+            window, previous, current, left_s = _windows_in(item, expiry)
+            most = limit - math.floor(previous * left_s / expiry)
+            if current + amount > most:
+                return False
+            head = Entry(bytes(Json([window, previous, 0])).removesuffix(b"0]"), (window + 2) * expiry)
+            if current and add(kv, name, amount, head=head, tail=b"]", most=most):
+                return True
+        return update(kv, name, acquired) is not None
 
     def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
         _, previous, current, left_s = _windows_in(self._read("sliding", key), expiry)

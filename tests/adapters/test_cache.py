@@ -76,3 +76,15 @@ def test_more_keys_than_fit_in_a_transaction_are_set_and_deleted(cache: RaftkvCa
     cache.delete_many(values)
 
     assert kv.count(prefix="") == 0
+
+
+@pytest.mark.parametrize("start", [-1, 0, True, 0.5, 2**63 - 1, 10**30])
+def test_incr_adds_to_any_number_until_it_expires(
+    cache: RaftkvCache, pass_time: Callable[[float], None], start: float
+) -> None:
+    cache.set("n", start, 600)
+
+    assert repr([cache.incr("n"), cache.get("n")]) == repr([start + 1] * 2)
+    pass_time(601)
+    with pytest.raises(ValueError, match="not found"):
+        cache.incr("n")

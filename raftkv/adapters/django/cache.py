@@ -7,15 +7,19 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
 from raftkv.adapters.clients import Store
-from raftkv.adapters.entries import NEVER, Entry, entry_in, update
+from raftkv.adapters.entries import NEVER, Entry, add, entry_in, update
 from raftkv.client import KeyValue
 from raftkv.client.bulk import CHUNK_ROWS
+
+_INT_HEAD: Final = b"I"
+_INT_TAIL: Final = b"\n."
+"""Protocol 0 pickles an integer as decimal text between these two, to which the store can add."""
 
 
 class RaftkvCache(BaseCache):
@@ -66,7 +70,10 @@ class RaftkvCache(BaseCache):
             old = entry_in(item)
             return None if old is None else Entry(_pickled(_value_of(old) + delta), old.expires_at)
 
-        new = update(self._store.kv, self._key(key, version), increased)
+        kv, name = self._store.kv, self._key(key, version)
+        if type(delta) is int and (added := add(kv, name, delta, head=_INT_HEAD, tail=_INT_TAIL)):
+            return int(added.value.partition(_INT_HEAD)[2].removesuffix(_INT_TAIL))
+        new = update(kv, name, increased)
         if new is None:
             raise ValueError(f"Key '{key}' not found")
         return _value_of(new)
@@ -100,6 +107,8 @@ class RaftkvCache(BaseCache):
 
 
 def _pickled(value: Any) -> bytes:
+    if type(value) is int and abs(value) < 2**63:
+        return b"%b%d%b" % (_INT_HEAD, value, _INT_TAIL)
     return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
 
 
