@@ -17,13 +17,14 @@ These are the operations with their arguments and results:
     delete   key, end?                                ─► revision, deleted: count, previous: [item, …]
     range    key, end                                 ─► revision, items: [item, …], from ``key`` up to before ``end``
     cas      key, expected (null: missing), value     ─► revision, succeeded, item: the current item if it failed
+    increment  key, by, least?                        ─► number: the new value, or null if it would be below ``least``
     txn      when: [[key, value or null], …], then: [{"op": …, "args": …}, …], otherwise: […]
                                                       ─► revision, succeeded, responses: [results of the selected branch]
 
 ``revision`` is the revision in the response header. ``revision`` and ``mod_revision`` can be missing if the store has
 no revisions. The field ``previous`` is optional in every result.
 
-An item in a result is written as ``[key, value, mod_revision or null]``. Every written value is unique in the history,
+An item in a result is written as ``[key, value, mod_revision or null]``. Every value of a put is unique in the history,
 so that a value identifies its write. A key may have at most ``OPERATIONS_PER_KEY_MAX`` operations, because the time for
 checking a key grows fast with the number of its operations.
 """

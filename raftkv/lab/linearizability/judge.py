@@ -115,8 +115,11 @@ def check(operations: Sequence[Operation], *, limits: CheckLimits | None = None,
     budget = Budget(deadline=began + limits.seconds, states_max=limits.states_max)
     by_search, text = _search_all(groups, budget, limits)
     by_revisions = None
-    if any(normal.operation.revision is not None for normal in normals):
-        conflict = check_revisions(normals, refused, sole_writer=sole_writer)
+    # The value of a counter does not identify its write, so only the search checks groups with increments.
+    counted = {key for group, some in groups if any(one.command.increments for one in some) for key in group.keys}
+    others = [normal for normal in normals if counted.isdisjoint(touches[normal.operation.number])]
+    if any(normal.operation.revision is not None for normal in others):
+        conflict = check_revisions(others, refused, sole_writer=sole_writer and not counted)
         by_revisions = Judgement.LINEARIZABLE if conflict is None else Judgement.VIOLATION
         text = "\n".join(filter(None, (text, "" if conflict is None else explain_revisions(conflict))))
     return Verdict(

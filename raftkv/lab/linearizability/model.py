@@ -12,6 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 from raftkv.lab.linearizability.history import HistoryError, Operation
@@ -35,14 +36,17 @@ class Action:
     ``end``.
 
     Attributes:
-        kind: "read", "put" or "delete".
+        kind: "read", "put", "delete" or "increment".
         value: the value of a put.
+        by, least: the amount of an increment, and its lowest allowed result.
     """
 
     kind: str
     key: str
     end: str | None = None
     value: str | None = None
+    by: int = 0
+    least: int | None = None
 
     def covers(self, key: str) -> bool:
         return key == self.key if self.end is None else self.key <= key < self.end
@@ -66,6 +70,10 @@ class Command:
     def writes(self) -> bool:
         return any(action.kind != "read" for action in self.actions)
 
+    @property
+    def increments(self) -> bool:
+        return any(action.kind == "increment" for action in self.actions)
+
     def branch(self, succeeded: bool) -> tuple[Action, ...]:
         return self.then if succeeded else self.otherwise
 
@@ -78,10 +86,12 @@ class Answer:
         items: keys and values that the action found before it changed them, or None if the response does not contain
             them.
         deleted: number of deleted keys, or None if the response does not contain this number.
+        number: the result of an increment; None if it would have been too low.
     """
 
     items: tuple[Item, ...] | None = None
     deleted: int | None = None
+    number: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +127,8 @@ class Normal:
     @property
     def blind(self) -> bool:
         """Whether the operation depended on a value that its response does not show, for example in a condition."""
+        if self.command.increments:
+            return True
         if self.observation is None:
             # Without a response, it is unknown whether the conditions were true. If the conditions were false and the
             # branch ``otherwise`` does not write, the operation had no effect, and needs no place in the order of
@@ -165,6 +177,8 @@ def _command(op: str, args: Mapping[str, Any]) -> Command:
             key = args["key"]
             put, read = Action("put", key, value=args["value"]), Action("read", key)
             return Command(((key, args["expected"]),), (put,), (read,))
+        case "increment":
+            return Command((), (Action(op, args["key"], by=int(args["by"]), least=args.get("least")),), ())
         case _:
             return Command((), (_action(op, args),), ())
 
@@ -212,6 +226,8 @@ def _answer(action: Action, result: Mapping[str, Any]) -> Answer:
         case "delete":
             items = _many(result["previous"]) if "previous" in result else None
             return Answer(items=items, deleted=int(result["deleted"]))
+        case "increment":
+            return Answer(number=result["number"])
         case _ if action.end is not None:
             return Answer(items=_many(result["items"]))
         case _:
@@ -236,6 +252,8 @@ class Component:
 
     def transition(self, normal: Normal) -> Transition:
         command, observation = normal.command, normal.observation
+        if command.increments:
+            return partial(_incremented, command.then[0], self._slots[command.then[0].key], observation)
         when = [(self._slots[key], value) for key, value in command.when]
         succeeded = None if observation is None else observation.succeeded
         answers = () if observation is None else observation.answers
@@ -292,6 +310,17 @@ def _performed(actions: list[_Compiled], state: State) -> State | None:
         if action.writes:
             state = state[: action.first] + action.written + state[action.last :]
     return state
+
+
+def _incremented(action: Action, slot: int, observation: Observation | None, state: State) -> State | None:
+    try:
+        number = int(state[slot] or 0) + action.by
+    except ValueError:  # The increment would have been refused.
+        return None
+    result = number if action.least is None or number >= action.least else None
+    if observation is not None and observation.answers[0].number != result:
+        return None
+    return state if result is None else (*state[:slot], str(result), *state[slot + 1 :])
 
 
 def known_keys(normals: Iterable[Normal]) -> set[str]:
