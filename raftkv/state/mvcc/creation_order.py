@@ -18,7 +18,11 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 RANGE_KEYS_MIN: Final = 100
-"""A range with fewer keys is not cached, because reading it from the index takes no longer."""
+"""A range with fewer keys is not cached, because reading it from the index takes no longer. Deleted keys count,
+because each use of a lock leaves one in the index until it is compacted.
+"""
+UNREAD_CHANGES_MAX: Final = 10_000
+"""After this many changes without a search, ranges with few existing keys are dropped, so that they slow no writes."""
 KEYS_MAX: Final = 50_000
 """Maximum number of keys in all cached ranges: about 10 MB. Beyond it, the least recently read ranges are dropped."""
 RANGES_MAX: Final = 16
@@ -86,6 +90,9 @@ class CreationOrder:
         elif revision is not None:
             del self._ordered[bisect_left(self._ordered, (revision, key))]
 
+    def oldest(self, count: int) -> list[bytes]:
+        return [key for _, key in self._ordered[:count]]
+
     def place(self, *, is_last: bool, revision_max: int) -> Place:
         """Find the key that was created first or last, up to `revision_max` (0: no limit). Of several with the same
         create revision, the alphabetically first one is returned, as in etcd.
@@ -102,6 +109,7 @@ class CreationOrders:
     """All cached ranges of one store."""
 
     def __init__(self) -> None:
+        self._unread_changes = 0
         self._complete: dict[Range, CreationOrder] = {}
         """Ranges whose keys are all in the cache, with the most recently read one last."""
         self._incomplete: dict[Range, weakref.ref[CreationOrder]] = {}
@@ -117,6 +125,7 @@ class CreationOrders:
 
     def find(self, range_: Range) -> CreationOrder | None:
         """Return a cached range, or None if it is missing or incomplete."""
+        self._unread_changes = 0
         order = self._complete.pop(range_, None)
         if order is not None:
             self._complete[range_] = order
@@ -133,19 +142,22 @@ class CreationOrders:
         self._incomplete[range_] = weakref.ref(order)
         return order
 
-    def end(self, range_: Range, order: CreationOrder) -> None:
+    def end(self, range_: Range, order: CreationOrder, deleted_count: int = 0) -> None:
         """Mark a range as complete after its last key was added, or drop it if it has too few or too many keys."""
         known = self._incomplete.get(range_)
         if known is None or known() is not order:
             return  # During this read, the cache was emptied, or many keys of the range were deleted.
         del self._incomplete[range_]
-        if RANGE_KEYS_MIN <= len(order) <= KEYS_MAX:
+        if RANGE_KEYS_MIN - deleted_count <= len(order) <= KEYS_MAX:
             order.complete()
             self._complete[range_] = order
             self._make_room()
 
     def change(self, key: bytes, created: int) -> None:
         """Update the cached ranges after a key was created at revision `created`, or deleted (0)."""
+        self._unread_changes += 1
+        if self._unread_changes == UNREAD_CHANGES_MAX:
+            self._complete = {one: order for one, order in self._complete.items() if len(order) >= RANGE_KEYS_MIN}
         incomplete = ((range_, order) for range_, known in self._incomplete.items() if (order := known()) is not None)
         for (start, end), order in (*self._complete.items(), *incomplete):
             if start <= key < end:

@@ -240,9 +240,9 @@ def _range_pieces(
 
 
 def _is_search_by_creation(request: RangeRequest) -> bool:
-    """Return whether the request asks for the key that was created first or last, as waiters for a lock do."""
+    """Return whether the request asks for the oldest keys or the newest key, as waiters for a lock do."""
     return (
-        request.limit == 1
+        1 <= request.limit <= (COUNTED_KEYS if request.sort_order == RangeRequest.ASCEND else 1)
         and request.sort_target == RangeRequest.CREATE
         and request.sort_order != RangeRequest.NONE
         and request.range_end > request.key
@@ -266,20 +266,27 @@ def _created_pieces(
     is_last = request.sort_order == RangeRequest.DESCEND
     key, matched, total = order.place(is_last=is_last, revision_max=request.max_create_revision)
     if key is not None:
-        packed = store.latest(key)
-        assert packed is not None, f"{key!r} is gone, and still among the keys created from {start!r} to {end!r}"
-        yield from _value_pieces(store, [key], [packed], keys_only=request.keys_only)
-    yield _header(present) + (_MORE if matched > 1 else b"") + (tags.RANGE_COUNT + varint(total) if total else b"")
+        keys = [key] if is_last else order.oldest(min(matched, request.limit))
+        versions = list(filter(None, map(store.latest, keys)))
+        assert len(versions) == len(keys), f"one of {keys!r} is gone, and still cached from {start!r} to {end!r}"
+        yield from _value_pieces(store, keys, versions, keys_only=request.keys_only)
+    yield (
+        _header(present)
+        + (_MORE if matched > request.limit else b"")
+        + (tags.RANGE_COUNT + varint(total) if total else b"")
+    )
 
 
 def _remembered(store: Store, start: bytes, end: bytes, slices: Iterator[Slice]) -> Iterator[Slice]:
     order = store.creation_orders.begin((start, end))
+    deleted_count = 0
     for piece in slices:
+        deleted_count += len(piece.unseen)
         if order is not None:
             order.add((_unpack_version(packed)[2], key) for key, packed in piece.found)
         yield piece
     if order is not None:
-        store.creation_orders.end((start, end), order)
+        store.creation_orders.end((start, end), order, deleted_count)
 
 
 def _found_pieces(store: Store, found: list[Found], *, keys_only: bool) -> Iterator[bytes]:

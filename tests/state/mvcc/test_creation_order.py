@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.pb.key_queue_requests import oldest
 from raftkv.state.mvcc import commands, creation_order
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.reading import read_range, read_range_slices
@@ -135,3 +136,18 @@ def test_long_ranges_make_room_for_those_read_last(monkeypatch: pytest.MonkeyPat
 
     assert orders.find((b"b", b"bz")) is None
     assert orders.find((b"a", b"az")) is not None
+
+
+@pytest.mark.parametrize("slots", [1, 2, 3, 4])
+def test_earlier_holders_do_not_slow_the_search_for_the_owners(store: Store, slots: int) -> None:
+    for number in reversed(range(creation_order.RANGE_KEYS_MIN + 3)):
+        enter(store, number)
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % 3, range_end=QUEUE[1]), wanted=False)
+    request = oldest(QUEUE[0], slots)
+
+    uncached = read_range(store, request)
+
+    assert (looked_at(store, request), read_range(store, request)) == (0, uncached)
+    for _ in range(creation_order.UNREAD_CHANGES_MAX):
+        store.creation_orders.change(b"elsewhere", 1)
+    assert not store.creation_orders
