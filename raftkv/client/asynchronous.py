@@ -292,8 +292,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         """Add a number to a counter, and return the counter's new value. The value of the key must be a whole number as
         text. If the key does not exist, the counter starts at 0.
 
-        No increment is lost or applied twice, even if many clients change the counter at the same time. If several
-        callers of this client increment a counter at the same time, one transaction applies all their increments.
+        No increment is lost or applied twice, even if many clients change the counter at the same time. The store
+        itself adds. With etcd and older clusters, one compare-and-swap applies all waiting increments of this client.
 
         Args:
             key: bytes, or text that is encoded as UTF-8.

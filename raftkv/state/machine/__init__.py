@@ -30,6 +30,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     restoring      a new cluster from a saved snapshot
     compaction_pace  schedules the removal of compacted records
     short_reads    reads of single keys                plain_puts   batches that contain only puts
+    compound       increments, and txns with a lease
     settings       settings that all members share     successors   new IDs of members that have lost their data
     promised_votes  IDs of learners that were requested as voters
 
