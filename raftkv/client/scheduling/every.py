@@ -11,6 +11,8 @@ The writes of "begun" and "done" are applied only if this process still leads th
 recorded as done, no process runs the job for this period again. If the leader dies during a run, the next leader finds
 the state "begun" and can repeat the run. A leader whose run exceeds its time limit resigns, with the same effect.
 
+A leader with other times than its predecessor begins with the next of its own periods, as in a new schedule.
+
 `PeriodicJob` works with the blocking and with the asynchronous client. The function `settled` awaits the results of an
 asynchronous client, and returns the results of a blocking client unchanged. The job therefore runs as a task of an
 asynchronous client, or on a thread with a blocking client.
@@ -298,6 +300,7 @@ class PeriodicJob:
                     # the leadership again.
                     return
                 log.info("process %s leads %r, and runs %s %s", own.process, self, own.function, own.times)
+                await self._take_over(term)
                 await self._register(own, term)
                 self._pause_s = PAUSE_MIN_S
                 while not self.is_closed():
@@ -328,20 +331,32 @@ class PeriodicJob:
                 registry.PREFIX,
             )
 
+    async def _take_over(self, term: Any) -> None:
+        """Store the times of this leader, if the schedule has had others or does not name them."""
+        send, times = self._client.sender.send, self._registration.times
+        item = await send(calls.get(self.name), None)
+        if item is None or (last := RunState.parse(item.value)).times == times:
+            return
+        record = await send(calls.get(registry.PREFIX + self.name), None) if self._may_register else None
+        previous = registry.Registration.parse(record)
+        state = last.led_with(times, time.time(), registered=previous.times if previous else "")
+        await self.write(term, item.mod_revision, state)
+
     async def _next(self, term: Any) -> None:
         """Wait for the next run, and execute it."""
         item = await self._client.sender.send(calls.get(self.name), None)
-        known = 0 if item is None else item.mod_revision
-        last = RunState(int(time.time()), 0, True, 0) if item is None else RunState.parse(item.value)
+        times = self._registration.times
         if item is None:
-            await self.write(term, known, last)
-        elif last.is_done:
-            at = await self._wait_for_period(last.at, term)
-            await self._execute(RunState(at, 1, False, term.fencing_token), known, term)
+            await self.write(term, 0, RunState(int(time.time()), 0, True, 0, times))
+            return
+        known, last = item.mod_revision, RunState.parse(item.value)
+        if last.is_done:
+            at = await self._wait_for_period(last.settled_until, term)
+            await self._execute(RunState(at, 1, False, term.fencing_token, times), known, term)
         elif last == self._unconfirmed:
             await self._execute(replace(last, token=term.fencing_token), known, term)
         elif self._repeats and last.attempt < ATTEMPTS_MAX:
-            await self._execute(RunState(last.at, last.attempt + 1, False, term.fencing_token), known, term)
+            await self._execute(replace(last, attempt=last.attempt + 1, token=term.fencing_token), known, term)
         else:
             log.error("%r gives up the run of %s after attempt %d", self, time_text(last.at), last.attempt)
             await self.write(term, known, replace(last, is_done=True))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from bisect import bisect_right
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final, Literal
 from zoneinfo import ZoneInfo
@@ -36,16 +36,36 @@ class RunState:
             stop during the first attempt.
         is_done: whether the run has finished; if False, an attempt has begun, but its end was not recorded.
         token: fencing token of the leader that has written this state.
+        times: the period or cron expression of that leader, with its time zone. Releases up to 0.4 leave it empty.
+        changed_at: time at which `times` changed; 0 if it has not changed since the run began.
     """
 
     at: int
     attempt: int
     is_done: bool
     token: int
+    times: str = ""
+    changed_at: int = 0
+
+    @property
+    def settled_until(self) -> int:
+        """Only periods that begin after this time can still run."""
+        return max(self.at, self.changed_at)
+
+    def led_with(self, times: str, now: float, *, registered: str) -> RunState:
+        """Return the state with which a new leader continues. If its `times` differ, they apply from `now` on.
+        `registered` has the times of the previous leader according to `registry.py`; empty if they are unknown.
+        """
+        is_changed = (self.times or registered or times) != times
+        return replace(self, times=times, changed_at=int(now) if is_changed else self.changed_at)
 
     def __bytes__(self) -> bytes:
-        at = time_text(self.at)
-        return json.dumps({"at": at, "attempt": self.attempt, "done": self.is_done, "token": self.token}).encode()
+        values = {"at": time_text(self.at), "attempt": self.attempt, "done": self.is_done, "token": self.token}
+        if self.times:
+            values["times"] = self.times
+        if self.changed_at:
+            values["changed"] = time_text(self.changed_at)
+        return json.dumps(values).encode()
 
     @classmethod
     def parse(cls, value: bytes) -> RunState:
@@ -56,8 +76,8 @@ class RunState:
         """
         try:
             found = json.loads(value)
-            at = datetime.fromisoformat(found["at"])
-            return cls(int(at.timestamp()), int(found["attempt"]), bool(found["done"]), int(found["token"]))
+            run = _time_of(found["at"]), int(found["attempt"]), bool(found["done"]), int(found["token"])
+            return cls(*run, str(found.get("times", "")), _time_of(found["changed"]) if "changed" in found else 0)
         except (ValueError, LookupError, TypeError):
             raise ValueError(f"{value[:60]!r} is not the state of a schedule") from None
 
@@ -161,7 +181,7 @@ def next_run(last: int, now: float, periods: Interval | Cron, missed: Missed, gr
     """Return the time at which the next period to run begins, which might be in the past.
 
     Args:
-        last: time at which the last finished period began.
+        last: see `RunState.settled_until`.
         now: current time in seconds since 1970.
         periods: the times at which periods begin.
         missed: see `Missed`.
@@ -173,6 +193,10 @@ def next_run(last: int, now: float, periods: Interval | Cron, missed: Missed, gr
         # A binary search finds the latest period that has begun, however many were missed.
         at += bisect_right(range(at, int(now) + 1), now, key=periods.after)
     return periods.after(at) if missed == "none" and now - at > grace_s else at
+
+
+def _time_of(text: str) -> int:
+    return int(datetime.fromisoformat(text).timestamp())
 
 
 def time_text(at: int) -> str:

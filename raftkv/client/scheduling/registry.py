@@ -76,7 +76,7 @@ class Registration:
 
     @property
     def times(self) -> str:
-        """The period or the cron expression with its time zone, for messages."""
+        """The period or the cron expression with its time zone. `RunState` stores this text, so it must not change."""
         return f"at {self.period!r} in {self.timezone}" if self.timezone else f"every {self.period}"
 
     def is_same_function(self, own: Registration, qualname: str) -> bool:
@@ -176,21 +176,18 @@ async def claim_name(sender: Sender, short: str, own: Registration, qualname: st
 
 
 async def register(sender: Sender, name: str, own: Registration) -> None:
-    """Register this process for a schedule. If another one is registered and runs, only warn of a difference."""
-    while True:
-        item = await sender.send(calls.get(PREFIX + name), None)
-        other = Registration.parse(item)
-        if other is not None and await sender.send(lease_calls.granted_ttl(other.lease), None) > 0:
-            if difference := other.difference(own):
-                log.warning(
-                    "process %s %s; this process takes over the schedule %r only after that one has ended",
-                    *(other.process, difference, name),
-                )
+    """Register this process for a schedule that has no record yet. If another one is registered and runs, warn of a
+    difference. Only a leader replaces a record, after it has compared the times.
+    """
+    while (item := await sender.send(calls.get(PREFIX + name), None)) is None:
+        if await sender.send(calls.create(PREFIX + name, bytes(own), lease=0), None):
             return
-        key, value = PREFIX + name, bytes(own)
-        write = calls.create(key, value, lease=0) if item is None else calls.replace(key, value, old=item, lease=0)
-        if await sender.send(write, None):
-            return
+    other = Registration.parse(item)
+    if other and other.difference(own) and await sender.send(lease_calls.granted_ttl(other.lease), None) > 0:
+        log.warning(
+            "process %s %s; this process takes over the schedule %r only after that one has ended",
+            *(other.process, other.difference(own), name),
+        )
 
 
 async def stored_schedules(sender: Sender) -> list[StoredSchedule]:
@@ -219,7 +216,8 @@ def _described(name: str, state: RunState, registration: Registration | None, pr
     following = None
     with suppress(ConfigError):  # See `StoredSchedule.next_run`.
         periods = periods_of(known.period, known.timezone or None)
-        following = datetime.fromtimestamp(next_run(state.at, time.time(), periods, known.missed, 2 * known.ttl), UTC)
+        at = next_run(state.settled_until, time.time(), periods, known.missed, 2 * known.ttl)
+        following = datetime.fromtimestamp(at, UTC)
     return StoredSchedule(
         name=name,
         function=known.function,
