@@ -1,5 +1,5 @@
-"""Retry rules for queued jobs and periodic runs. Neither a busy node nor an orderly stop, such as Ctrl-C, counts as a
-failure of the job.
+"""Retry rules for queued jobs and periodic runs. A busy node, an outage and an orderly stop, such as Ctrl-C, do not
+count as failures of the job.
 """
 
 from __future__ import annotations
@@ -17,7 +17,16 @@ from typing import Final, TypeVar
 
 from raftkv.client.scheduling.periods import in_seconds
 from raftkv.client.sending import Sender
-from raftkv.errors import TOO_MANY_REQUESTS, ConfigError, Outcome, ResourceExhausted
+from raftkv.errors import (
+    TOO_MANY_REQUESTS,
+    Cancelled,
+    ConfigError,
+    DeadlineExceeded,
+    Outcome,
+    RequestError,
+    ResourceExhausted,
+    Unavailable,
+)
 
 log: Final = logging.getLogger("raftkv.jobs")
 """This logger has no handler, so Python prints its warnings and errors in programs that do not configure logging."""
@@ -32,6 +41,11 @@ PAUSES_S: Final = (1, 2, 4, 8)
 DURATION_MAX_S: Final = 100 * 365 * 86400
 BUSY_PAUSE_MIN_S: Final = 0.05
 BUSY_PAUSE_MAX_S: Final = 2.0
+OUTAGE_PAUSE_MAX_S: Final = 0.5
+REPORT_S: Final = 3.0
+"""A long outage ends the leases of all processes. A process that has lost its own waits this long before it repeats
+the work of others, who might only be about to report it as done.
+"""
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
 
@@ -41,11 +55,17 @@ Duration = float | timedelta | str
 
 @dataclass(frozen=True, slots=True)
 class AttemptRules:
-    """How often and for how long a worker tries a job; see `AsyncClient.queue`."""
+    """How often and for how long a worker tries a job; see `AsyncClient.queue`.
+
+    Attributes:
+        on_abandoned: gets the ID of a job that this worker gives up because another one has died in the last attempt.
+            It is called on the client's event loop.
+    """
 
     attempts: int
     pauses_s: tuple[float, ...]
     time_limit_s: float | None
+    on_abandoned: Callable[[str], None] | None = None
 
     @staticmethod
     def checked(attempts: int, pauses: Duration | Sequence[Duration], time_limit: Duration | None) -> AttemptRules:
@@ -113,6 +133,31 @@ async def retried_while_busy(
                 log.warning("waiting for a busy node: %s", error)
         await _pause(random.uniform(pause_s / 2, pause_s), sender)
         pause_s = min(2 * pause_s, BUSY_PAUSE_MAX_S)
+
+
+def is_outage(error: RequestError) -> bool:
+    """Return whether a request has failed for lack of a response. A fork in another thread can also cut one off."""
+    is_cut_off = isinstance(error, Cancelled) and error.outcome is Outcome.UNKNOWN
+    return is_cut_off or isinstance(error, Unavailable | DeadlineExceeded) or error.message == TOO_MANY_REQUESTS
+
+
+async def retried_through_outage(
+    send: Callable[[], Awaitable[T]], sender: Sender, subject: object, *, gives_up: Callable[[], bool] = lambda: False
+) -> T:
+    """Call `send` until the store answers, the client is closed, or `gives_up` returns True. Its request must be
+    harmless if it is applied twice. `subject` is the job or run that waits, for the log.
+    """
+    is_logged = False
+    while True:
+        try:
+            return await send()
+        except RequestError as error:
+            if not is_outage(error) or gives_up():
+                raise
+            if not is_logged:
+                log.warning("%r waits for the store: %s", subject, error)
+                is_logged = True
+        await _pause(random.uniform(0, OUTAGE_PAUSE_MAX_S), sender)
 
 
 async def _pause(seconds: float, sender: Sender | None) -> None:

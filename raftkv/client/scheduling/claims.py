@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 from raftkv.client import calls
 from raftkv.client.coordination.key_queue import QueueEntry, watch_from
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.loop_tasks import repeated
+from raftkv.client.coordination.loop_tasks import PAUSE_S, repeated
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, AttemptRules, log, retried_while_busy
 from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, id_of, ranges_in
@@ -114,8 +114,8 @@ class QueueRequests:
                 if not self._expiry.forget(error):
                     raise
 
-    async def set_aside(self, job: StoredJob, notes: Notes) -> None:
-        """Move a job to the failed jobs, unless another worker has taken or finished it in the meantime."""
+    async def set_aside(self, job: StoredJob, notes: Notes) -> bool:
+        """Move a job to the failed jobs. Returns False if another worker has taken or finished it in the meantime."""
         # A nested transaction could choose the name, but would contain the value twice, and might be too large.
         for job_id in dict.fromkeys((id_of(job.key), job.key)):
             request = self.store.set_aside(job, notes, job_id)
@@ -127,7 +127,8 @@ class QueueRequests:
                     "job %s of %r was moved to the failed jobs after %s: %s",
                     *(job_id.decode(), self.store.label, attempts, notes.error),
                 )
-                return
+                return True
+        return False
 
     async def _send(self, make: Callable[[], Operation[T]]) -> T:
         return await retried_while_busy(lambda: repeated(self.home, make, math.inf, logger=log))
@@ -142,7 +143,7 @@ class Bid:
         token: value of the claim, which begins with the name of the worker's process.
         ready: the worker's claims that have not begun yet. The new claim is added to them.
         hold_s: seconds after which the claim is returned if the job has not begun.
-        is_alone: whether the client must take no other job of the queue while this one runs.
+        is_alone: whether the client must take no other job of any queue while this one runs.
     """
 
     job: StoredJob
@@ -225,6 +226,8 @@ class Claim:
             async with asyncio.timeout(self.time_left_s):
                 await self._until_changed()
         except TimeoutError:
+            while self.is_ending and not self.is_ended:  # noqa: ASYNC110 - another thread finishes the job
+                await asyncio.sleep(PAUSE_S)
             if self.is_timed_out or not self.is_ended:
                 await self.time_out()
         else:

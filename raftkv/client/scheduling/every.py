@@ -23,6 +23,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import math
 import os
 import threading
 import time
@@ -42,10 +43,13 @@ from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.scheduling import registry
 from raftkv.client.scheduling.attempts import (
     ATTEMPTS_MAX,
+    REPORT_S,
     Duration,
     checked_time_limit,
     is_orderly,
+    is_outage,
     log,
+    retried_through_outage,
     retried_while_busy,
 )
 from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
@@ -58,7 +62,7 @@ from raftkv.client.scheduling.running import (
     check_result,
     ending_forked_children,
 )
-from raftkv.client.sending import BlockingSender, SendingClient
+from raftkv.client.sending import BlockingSender, SendingClient, take_error
 from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
@@ -134,7 +138,7 @@ class TakenRun:
         if self.is_done and writes:
             raise RuntimeError(f"{self!r} is done already: nothing was written")
         done = replace(self._state, is_done=True)
-        await self._schedule.write(self._term, self._revision, done, writes)
+        await self._schedule.write_done(self._term, self._revision, done, writes)
         self.is_done = True
 
     def __repr__(self) -> str:
@@ -152,7 +156,7 @@ class AsyncRun(TakenRun):
             LeaseLost: this process does not lead any more. In this case, nothing was written, and another process
                 repeats the run.
             FailedPrecondition: a counter of `kv.op.increment` would fall below its `least` value. Nothing was written.
-            RequestError: no server has answered in time.
+            RequestError: the request was refused, or the schedule was closed while this call waited through an outage.
         """
         await self.finish(writes)
 
@@ -211,6 +215,10 @@ class PeriodicJob:
         self._may_register = True
         self._lease: Any = None
         self._pause_s = PAUSE_MIN_S
+        self._finishing: set[object] = set()
+        """The calls of `write_done` in progress. This process does not resign before they have ended."""
+        self._was_cut_off = False
+        """Whether this process has lost contact with the store since it last took over."""
         self._unconfirmed: RunState | None = None
         """The "begun" state whose write is not confirmed yet. The job has not been called for this attempt."""
         self._lock = threading.Lock()
@@ -240,7 +248,30 @@ class PeriodicJob:
         """Whether the job must no longer be called. In a forked child, the parent's schedules are closed."""
         return self._is_closed or os.getpid() != self._pid
 
-    async def write(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...] = ()) -> int:
+    async def write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
+        """Like `write`, but wait through an outage. If the lease runs out during this wait, the run has still ended in
+        time, and counts unless another leader has changed the state.
+        """
+        left_s = 0.0 if term.lost.is_set() else self._lease.remaining()
+        expires_at = time.monotonic() + left_s if left_s else math.inf
+
+        async def send() -> None:
+            try:
+                await self.write(term, known, state, writes)
+            except LeaseLost:
+                if time.monotonic() < expires_at:
+                    raise
+                await self.write(term, known, state, writes, is_fenced=False)
+
+        self._finishing.add(send)
+        try:
+            await retried_through_outage(send, self._client.sender, self, gives_up=self.is_closed)
+        finally:
+            self._finishing.discard(send)
+
+    async def write(
+        self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...] = (), *, is_fenced: bool = True
+    ) -> int:
         """Store the state of the schedule, if this process still leads and the stored state has not changed since the
         revision `known` (0: there is no stored state). Returns the new revision.
 
@@ -249,7 +280,7 @@ class PeriodicJob:
             RequestError: no server has answered in time.
         """
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(state))
-        txn = TxnBuilder().when(term.fence, KeyReference(self.name).mod_revision == known)
+        txn = TxnBuilder().when(*([term.fence] if is_fenced else []), KeyReference(self.name).mod_revision == known)
         txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)), *writes)
         txn.otherwise(OPERATIONS.get(self.name), OPERATIONS.get(term.key))
         sender = self._client.sender
@@ -265,7 +296,7 @@ class PeriodicJob:
         found, leader = (response.first for response in done.responses if isinstance(response, RangeResult))
         if found is not None and found.value == put.value:
             return found.mod_revision  # An earlier attempt has stored this state, but its response was lost.
-        if found is not None and found.mod_revision == known and leader is not None:
+        if found is not None and found.mod_revision == known and (leader is not None or not is_fenced):
             raise too_small(self)
         raise LeaseLost(f"{self!r} is led by another process: nothing was written")
 
@@ -279,6 +310,7 @@ class PeriodicJob:
             except RequestError as error:
                 if self.is_closed():
                     return
+                self._was_cut_off |= is_outage(error)
                 try:
                     await self._pause(self._pause_s)
                 except Cancelled:  # The client is closed.
@@ -288,6 +320,7 @@ class PeriodicJob:
 
     async def _lead(self) -> None:
         lease = self._lease = await settled(self._new_lease())
+        reports_until = time.monotonic() + (REPORT_S if self._was_cut_off else 0)
         try:
             if not self.is_closed():
                 own = replace(self._registration, lease=int(lease))
@@ -298,8 +331,10 @@ class PeriodicJob:
                 except LeaseLost:
                     # The lease expired while this process waited for the leadership. The method `_run` then waits for
                     # the leadership again.
+                    self._was_cut_off = True
                     return
                 log.info("process %s leads %r, and runs %s %s", own.process, self, own.function, own.times)
+                await self._wait_for_report(reports_until)
                 await self._take_over(term)
                 await self._register(own, term)
                 self._pause_s = PAUSE_MIN_S
@@ -307,6 +342,8 @@ class PeriodicJob:
                     await self._next(term)
         finally:
             with contextlib.suppress(RequestError):
+                while self._finishing and not self.is_closed():
+                    await self._pause(PAUSE_MIN_S)
                 await settled(lease.revoke())
 
     async def _register(self, own: registry.Registration, term: Any = None) -> None:
@@ -330,6 +367,15 @@ class PeriodicJob:
                 self,
                 registry.PREFIX,
             )
+
+    async def _wait_for_report(self, end: float) -> None:
+        """Wait until the last run is done, but not beyond the time `end`; see `REPORT_S`."""
+        while time.monotonic() < end and not self.is_closed():
+            item = await self._client.sender.send(calls.get(self.name), None)
+            if item is None or RunState.parse(item.value).is_done:
+                break
+            await self._pause(PAUSE_MIN_S)
+        self._was_cut_off = False
 
     async def _take_over(self, term: Any) -> None:
         """Store the times of this leader, if the schedule has had others or does not name them."""
@@ -441,6 +487,12 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
     def __init__(self, client: LockingClient, period: Period, job: Callable[[AsyncRun], Any], **options: Any) -> None:
         super().__init__(client, period, job, **options)
         self._task = client.sender.home.usable().spawn(self._run())
+
+    async def write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
+        """The write continues if the job is cancelled meanwhile, at its time limit or at the end of the lease."""
+        writing = asyncio.ensure_future(super().write_done(term, known, state, writes))
+        writing.add_done_callback(take_error)
+        await asyncio.shield(writing)
 
     def _new_lease(self) -> AsyncLease:
         sender = self._client.sender

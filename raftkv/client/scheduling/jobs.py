@@ -8,14 +8,22 @@ import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.coordination.key_queue import QueueEntry
 from raftkv.client.coordination.leasing import AsyncLost
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.loop_tasks import to_its_end
-from raftkv.client.scheduling.attempts import Duration, is_orderly, log, retried_while_busy, seconds_of
+from raftkv.client.scheduling.attempts import (
+    Duration,
+    is_orderly,
+    is_outage,
+    log,
+    retried_through_outage,
+    retried_while_busy,
+    seconds_of,
+)
 from raftkv.client.scheduling.claims import Claim
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.job_store import JobStore, ranges_in
@@ -25,7 +33,12 @@ from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, finished
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnOperation
-from raftkv.errors import ConfigError, LeaseLost, RequestError
+from raftkv.errors import ConfigError, LeaseLost, Outcome, RequestError
+
+DONE_ATTEMPT_S: Final = 300.0
+"""Time limit of one request that finishes a job. It is long, because within one request, raftkv's servers recognize a
+repetition and return its first response. They keep a session for twice this time.
+"""
 
 
 class TakenJob:
@@ -94,13 +107,7 @@ class TakenJob:
             raise LeaseLost(f"{self!r} {why}: nothing was written")
         claim.is_ending = True
         try:
-            finisher = None if writes or timeout is not None else self._finisher
-            is_done = finisher is not None and await finisher.finish(claim.job)
-            is_done = is_done or await self._commit(claim.entry, writes, timeout)
-            if not is_done and claim.bid.lease.validity.is_lost:
-                # The job has blocked the renewals, for example by holding the interpreter lock. If no other worker has
-                # begun the job since, repeating it would gain nothing.
-                is_done = await self._commit(None, writes, timeout)
+            is_done = await (self._commit_patiently(writes) if timeout is None else self._commit_any(writes, timeout))
             claim.is_ended |= is_done
         finally:
             claim.is_ending = claim.is_ended
@@ -109,7 +116,43 @@ class TakenJob:
             raise LeaseLost(f"{self!r} no longer belongs to this worker: nothing was written")
         self._worker.finished_at.append(time.monotonic())
 
-    async def _commit(self, entry: QueueEntry | None, writes: tuple[TxnOperation, ...], timeout: float | None) -> bool:
+    async def _commit_patiently(self, writes: tuple[TxnOperation, ...]) -> bool:
+        """Like `_commit_any`, but wait through an outage.
+
+        Raises:
+            RequestError: the request was refused; or the job is gone, perhaps through a request without a response.
+        """
+        doubts: list[RequestError] = []
+
+        async def send() -> bool:
+            try:
+                finisher = None if writes else self._finisher
+                is_done = finisher is not None and await finisher.finish(self._claim.job)
+                return is_done or await self._commit_any(writes, DONE_ATTEMPT_S)
+            except RequestError as error:
+                if error.outcome is Outcome.UNKNOWN:
+                    doubts[:] = [error]
+                raise
+
+        try:
+            is_done = await retried_through_outage(send, self._client.sender, self)
+        except RequestError as error:
+            error.outcome = Outcome.UNKNOWN if doubts else error.outcome
+            raise
+        if doubts and not is_done:
+            raise doubts[0]
+        return is_done
+
+    async def _commit_any(self, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
+        """Finish the job with its claim, or without it if the lease has expired, for example in an outage. If no other
+        worker has begun the job since, repeating it would gain nothing. Returns False if the job is lost.
+        """
+        claim = self._claim
+        if await self._commit(claim.entry, writes, timeout):
+            return True
+        return claim.bid.lease.validity.is_lost and await self._commit(None, writes, timeout)
+
+    async def _commit(self, entry: QueueEntry | None, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
         """Send the transaction of `JobStore.finish`. Returns False if its condition does not hold."""
         sender, txn = self._client.sender, self._store.finish(self._claim.job, entry, writes)
         result = await retried_while_busy(
@@ -138,6 +181,10 @@ class TakenJob:
             try:
                 await self._finish((), None)
             except RequestError as failure:
+                if is_outage(failure):
+                    log.warning("%r has succeeded, but the store's confirmation was lost: %s", self, failure)
+                    claim.is_ending = claim.is_ended = True
+                    return False
                 error = failure
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
                 await self._return(claim.give_back)  # This does nothing if the interrupted request has succeeded.
@@ -180,12 +227,24 @@ class AsyncJob(TakenJob):
         self.lost = AsyncLost(lambda: claim)
         self._limit: asyncio.Timeout | None = None
 
+    async def _finish(self, writes: tuple[TxnOperation, ...], timeout: float | None) -> None:
+        """Suspend the time limit meanwhile, because the work is done."""
+        limit = self._limit
+        if limit is None or limit.expired() or (deadline := limit.when()) is None:
+            return await super()._finish(writes, timeout)
+        limit.reschedule(None)
+        try:
+            await super()._finish(writes, timeout)
+        finally:
+            if self._limit is limit:
+                limit.reschedule(deadline)
+
     async def done(self, *writes: TxnOperation, timeout: float | None = None) -> None:
         """Remove the job from the queue, and apply writes in the same transaction.
 
         Args:
             writes: operations from `kv.op`, or from `queue.adding` to add a follow-up job.
-            timeout: seconds.
+            timeout: seconds; None: wait until the store answers. The queue's time limit does not end this wait.
 
         Raises:
             LeaseLost: this worker does not have the job any more. Nothing was written.

@@ -106,6 +106,13 @@ class RunInProgress:
         self._warning = engine.spawn(self._warn())
 
     def end_with_client(self) -> Operation[Any] | None:
+        log.warning(
+            "run %s is interrupted after %.1f s, because its client is closed or its process ends; unless it is done, %s",
+            self._run_id,
+            time.monotonic() - self._began,
+            "it is skipped" if self._refund is None else "the next leader repeats it",
+        )
+        self._sender.home.discard(self)
         return None if self._refund is None else calls.txn(self._refund)
 
     def leave_to_parent(self) -> None:

@@ -20,13 +20,14 @@ import secrets
 import time
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
 from raftkv.client import calls
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.operation import Operation
-from raftkv.client.scheduling.attempts import AttemptRules, log, retried_while_busy
+from raftkv.client.scheduling.attempts import REPORT_S, AttemptRules, log, retried_while_busy
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.job_search import JobSearch
@@ -67,6 +68,9 @@ class Worker:
         """Claims whose jobs have not begun. Any thread can take one."""
         self.finished_at: deque[float] = deque(maxlen=AHEAD_MAX)
         self.is_stopped = False
+        self._repeats_from = 0.0
+        """Time before which this worker takes no job that has lost its worker; see `REPORT_S`."""
+        self._has_had_lease = False
         self._home = sender.home
         self._timeout = sender.timeout
         self._ttl = ttl
@@ -92,6 +96,15 @@ class Worker:
         times = tuple(self.finished_at)
         return max(0, len(times) - bisect_left(times, time.monotonic() - AHEAD_S) - 1)
 
+    def attempts_left(self, job: StoredJob) -> int:
+        return self.rules.attempts - job.attempts_used
+
+    def runs_alone(self, job: StoredJob) -> bool:
+        return job.notes.has_died and self.attempts_left(job) <= ALONE_ATTEMPTS
+
+    def awaits_report(self, job: StoredJob) -> bool:
+        return job.notes.has_died and time.monotonic() < self._repeats_from
+
     def valid_lease(self) -> AsyncLease | None:
         lease = self._granted()
         return None if lease is None or lease.validity.is_over else lease
@@ -104,6 +117,9 @@ class Worker:
             self._granting = asyncio.ensure_future(granting)
             self._granting.add_done_callback(take_error)
         await asyncio.shield(self._granting)
+        if self._has_had_lease:
+            self._repeats_from = time.monotonic() + REPORT_S
+        self._has_had_lease = True
 
     def _granted(self) -> AsyncLease | None:
         granting = self._granting
@@ -137,6 +153,9 @@ class Dispatcher:
         self._requests = QueueRequests(sender, store)
         self._home = sender.home
         self._timeout = sender.timeout
+        self._all = sender.dispatchers
+        self._waits_to_be_alone = False
+        """Whether the next job must run alone. The client's other queues then begin only such jobs."""
         self._search = JobSearch(self._requests)
         self._batch_size = 4
         """Number of jobs to claim at once. It follows the size of their values, which the claims return."""
@@ -252,35 +271,51 @@ class Dispatcher:
 
     async def _prepare_bids(self) -> None:
         """Take the next step towards bids: wait for free jobs, get leases, give up a job, or choose the jobs."""
-        if any(claim.bid.is_alone and _is_recent(claim) for claim in self._claims):
-            await asyncio.sleep(TICK_S)
-            return
+        # An idle loop also has a lease, because its loss reveals an outage.
+        await _renew_leases(call.worker for call in self._waiting() if call.is_loop)
         await self._search.wait(len(self._seats()))
         seats = self._seats()
-        if without_lease := {worker for worker, _ in seats if worker.valid_lease() is None}:
-            # If a server fails, the next attempt goes to another one.
-            with contextlib.suppress(Unavailable, DeadlineExceeded):
-                await asyncio.gather(*(worker.renew_lease() for worker in without_lease))
+        if await _renew_leases(worker for worker, _ in seats):
             return
         jobs = self._search.choose(len(seats)) if seats else []
+        if jobs and await self._held_back(jobs[0], seats[0][0]):
+            return
         bids: list[Bid] = []
         token = f"{this_process()} {secrets.token_hex(8)}".encode()
         for job, (worker, is_ahead) in zip(jobs, seats, strict=False):
-            left, lease = worker.rules.attempts - job.attempts_used, worker.valid_lease()
-            is_alone = job.notes.has_died and left <= ALONE_ATTEMPTS
-            if lease is None or (is_ahead and job.notes is not NO_NOTES) or (bids and (is_alone or left <= 0)):
+            lease, is_alone = worker.valid_lease(), worker.runs_alone(job)
+            is_special = is_alone or worker.awaits_report(job) or worker.attempts_left(job) <= 0
+            if lease is None or (is_ahead and job.notes is not NO_NOTES) or (bids and is_special):
                 break
-            if left <= 0:
-                await self._give_up(job)
-                return
-            if is_alone and any(map(_is_recent, self._claims)):
-                await asyncio.sleep(TICK_S)
-                return
             bids.append(_bid(job, worker, lease, token, is_ahead=is_ahead, is_alone=is_alone))
             if is_alone:
                 break
         self._search.forget(bid.job for bid in bids)
         self._bids = bids
+
+    async def _held_back(self, job: StoredJob, worker: Worker) -> bool:
+        """Return False at once if the worker may claim a job now. Otherwise pause, or give the job up."""
+        is_alone, queues = worker.runs_alone(job), list(self._all.values())
+        if worker.awaits_report(job):
+            await asyncio.sleep(TICK_S)
+        elif worker.attempts_left(job) <= 0:
+            await self._give_up(job, worker.rules)
+        elif any(queue.excludes(is_alone=is_alone) for queue in queues):
+            self._waits_to_be_alone = is_alone
+            try:
+                await asyncio.sleep(TICK_S)
+            finally:
+                self._waits_to_be_alone = False
+        else:
+            return False
+        return True
+
+    def excludes(self, *, is_alone: bool) -> bool:
+        """Return whether this queue keeps the client from beginning another job, in any of its queues."""
+        if is_alone:
+            return bool(self._bids) or any(map(_is_recent, self._claims))
+        runs_alone = any(claim.bid.is_alone and _is_recent(claim) for claim in self._claims)
+        return runs_alone or self._waits_to_be_alone or any(bid.is_alone for bid in self._bids)
 
     def _seats(self) -> list[tuple[Worker, bool]]:
         """Return a worker for each job to claim, and whether the job is claimed in advance."""
@@ -292,12 +327,13 @@ class Dispatcher:
             room -= count
         return seats
 
-    async def _give_up(self, job: StoredJob) -> None:
+    async def _give_up(self, job: StoredJob, rules: AttemptRules) -> None:
         """Move a free job that has no attempts left to the failed jobs."""
         item = await self._requests.get(job.item.key)
         if item is not None and item.mod_revision == job.item.mod_revision:
             notes = replace(job.notes, failed_ns=job.notes.failed_ns or time.time_ns(), due_ns=0)
-            await self._requests.set_aside(StoredJob(job.key, item, notes), notes)
+            if await self._requests.set_aside(StoredJob(job.key, item, notes), notes) and rules.on_abandoned:
+                rules.on_abandoned(job.id)
         self._search.forget([job])
 
     async def _send_bids(self) -> None:
@@ -384,6 +420,15 @@ class Dispatcher:
 
     def leave_to_parent(self) -> None:
         self._bids, self._claims = [], {}
+
+
+async def _renew_leases(workers: Iterable[Worker]) -> bool:
+    """Request a lease for each worker that lacks one. Returns False at once if none does."""
+    if without_lease := {worker for worker in workers if worker.valid_lease() is None}:
+        # If a server fails, the next attempt goes to another one.
+        with contextlib.suppress(Unavailable, DeadlineExceeded):
+            await asyncio.gather(*(worker.renew_lease() for worker in without_lease))
+    return bool(without_lease)
 
 
 def _bid(job: StoredJob, worker: Worker, lease: AsyncLease, token: bytes, *, is_ahead: bool, is_alone: bool) -> Bid:

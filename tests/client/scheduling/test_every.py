@@ -471,3 +471,18 @@ async def test_a_coroutine_is_cancelled_at_its_time_limit_and_repeated(kv: raftk
         akv.every("1d", job, name=name, time_limit=0.05),
     ):
         assert [await ended.get() for _ in range(2)] == [1, 2]
+
+
+def test_a_run_that_its_client_interrupts_is_logged(
+    kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    write_state(kv, name, attempt=1, is_done=True)
+    meeting = threading.Barrier(2, timeout=WAIT_S)
+
+    with raftkv.connect(kv.endpoints) as ending:
+        schedule = ending.every("1d", lambda _: (meeting.wait(), meeting.wait()), name=name)
+        meeting.wait()
+    meeting.wait()
+    schedule.close()
+
+    assert caplog.text.count("is interrupted after") == 1

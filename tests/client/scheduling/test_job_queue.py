@@ -388,6 +388,21 @@ def test_a_job_that_must_run_alone_begins_when_the_client_has_ended_its_other_jo
     assert queue.get(timeout=WAIT_S).text == "crash"
 
 
+def test_a_job_that_must_run_alone_excludes_the_other_queues_of_its_client(kv: raftkv.Client, name: str) -> None:
+    risky, mails = kv.queue(name, attempts=2), kv.queue(f"{name}-mails")
+    kv.txn().then(risky.adding("crash"), mails.adding("mail"), mails.adding("mail")).commit()
+    with raftkv.connect(kv.endpoints) as dead:
+        dead.queue(name).get(timeout=WAIT_S)
+
+    for running, waiting in ((mails, risky), (risky, mails)):
+        job = running.get(timeout=WAIT_S)
+        with pytest.raises(raftkv.DeadlineExceeded):
+            waiting.get(timeout=0.2)
+        job.done()
+
+    mails.get(timeout=WAIT_S).done()
+
+
 async def test_an_idle_worker_whose_lease_is_gone_gets_the_next_job(
     endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
