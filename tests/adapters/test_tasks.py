@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
+import queue
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -15,11 +18,14 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.test import override_settings
 from django_tasks.exceptions import TaskResultDoesNotExist
-from django_tasks.signals import task_finished
+from django_tasks.signals import task_finished, task_started
 
 import raftkv
+from raftkv.adapters.django.task_threads import TaskThreads
 from raftkv.adapters.django.tasks import RaftkvBackend, backend_of
+from raftkv.daemon_call import DaemonCall
 from tests.adapters import shop
+from tests.server.process import servers_in
 from tests.support import PROGRAM_S, WAIT_S, wait_for
 
 Configure = Callable[..., RaftkvBackend]
@@ -36,6 +42,47 @@ def configure(kv: raftkv.Client) -> Iterator[Configure]:
 
     with ExitStack() as stack:
         yield with_options
+
+
+@pytest.fixture
+def reports() -> Iterator[queue.Queue[Any]]:
+    """The results that the signal `task_finished` sends."""
+
+    def receive(task_result: Any, **_: Any) -> None:
+        results.put(task_result)
+
+    results: queue.Queue[Any] = queue.Queue()
+    task_finished.connect(receive)
+    yield results
+    task_finished.disconnect(receive)
+
+
+@contextmanager
+def serving(backend: RaftkvBackend) -> Iterator[Future[None]]:
+    """Serve the default queue with one thread. Tasks that hang end after the block."""
+    threads = TaskThreads(backend, ["default"])
+    worker = DaemonCall(lambda: threads.serve(1), name="worker").start()
+    try:
+        yield worker
+    finally:
+        threads.stop()
+        shop.release.set()
+        wait_for(lambda: worker.done() and not threads.hung(), "the end of all tasks")
+        shop.release.clear()
+    worker.result()
+
+
+def run_worker(node: str, *arguments: str, **options: Any) -> None:
+    """Run `manage.py raftkv_worker` until it takes the task `stop_worker`."""
+    done = subprocess.run(
+        [sys.executable, "-c", "from tests.adapters.shop import manage; manage()", "raftkv_worker", *arguments],
+        cwd=Path(__file__).parents[2],
+        env=os.environ | {"RAFTKV_ENDPOINTS": node, "SHOP_OPTIONS": json.dumps(options)},
+        capture_output=True,
+        text=True,
+        timeout=PROGRAM_S,
+    )
+    assert (done.returncode, done.stdout) == (0, "Waiting for tasks in default, mails\n"), done.stderr
 
 
 def work(backend: RaftkvBackend, result: Any) -> Any:
@@ -105,16 +152,70 @@ def test_a_task_fails_if_the_queue_gives_up_its_job(configure: Configure) -> Non
     assert result.finished_at.tzinfo is result.enqueued_at.tzinfo is None
 
 
-def test_a_task_fails_at_its_time_limit(configure: Configure) -> None:
-    backend = configure(time_limit=0.01, attempts=1)
-    result = shop.add.enqueue(1, 2)
-    job = backend.queue("default").get(timeout=WAIT_S)
-    wait_for(lambda: backend.get_result(result.id).status == "FAILED", "the time limit")
+@pytest.mark.parametrize("task", [shop.hang, shop.hang_in_coroutine], ids=["function", "coroutine"])
+@pytest.mark.parametrize(("retry", "attempts"), [(False, 1), (True, 2)])
+def test_a_time_limit_is_a_failure_like_any_other_and_the_worker_continues(
+    configure: Configure, reports: queue.Queue[Any], task: Any, retry: bool, attempts: int
+) -> None:
+    backend = configure(time_limit=0.01, attempts=2, pauses=0, retry=retry)
 
-    backend.run(job)
+    with serving(backend):
+        for _ in range(2):
+            result = task.enqueue()
+            assert reports.get(timeout=WAIT_S).id == result.id
 
     result.refresh()
-    assert (result.status, result.errors[0].traceback) == ("FAILED", "the time limit of 0.01 s has passed")
+    assert (result.status, result.attempts, reports.empty()) == ("FAILED", attempts, True)
+    assert result.errors[-1].traceback.endswith("TimeoutError: the time limit of 0.01 s has passed\n")
+
+
+def test_the_worker_ends_when_too_many_tasks_hang(configure: Configure, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftkv.adapters.django.task_threads.HUNG_TASKS_MAX", 2)
+    backend = configure(time_limit=0.01, pauses=0, retry=True)
+    shop.hang.enqueue()
+
+    with pytest.raises(CommandError, match="2 tasks hang"), serving(backend) as worker:
+        worker.result(WAIT_S)
+
+
+def test_receivers_learn_of_a_task_whose_last_worker_has_died(
+    configure: Configure, reports: queue.Queue[Any], node: str
+) -> None:
+    backend, result = configure(attempts=1), shop.add.enqueue(1, 2)
+    with raftkv.connect(node) as dying:
+        dying.queue("django/tasks/queues/default").get(timeout=WAIT_S)
+
+    with serving(backend):
+        reported = reports.get(timeout=WAIT_S)
+
+    assert (reported.id, reported.status) == (result.id, "FAILED")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("attempt", "status"), [(1, "SUCCESSFUL"), (2, "FAILED")])
+def test_a_task_keeps_its_outcome_through_an_outage_that_outlasts_its_lease(
+    configure: Configure, reports: queue.Queue[Any], tmp_path: Path, attempt: int, status: str
+) -> None:
+    def kill(**_: Any) -> None:
+        own.kill()
+
+    with servers_in(tmp_path) as servers:
+        flags = ("--listen-client-urls", f"http://127.0.0.1:{servers.ports(1)[0]}")
+        own = servers.start(*flags).ready()
+        with raftkv.connect(own.endpoint, timeout=WAIT_S) as kv, raftkv.connect(own.endpoint, timeout=1) as hasty:
+            configure(client=kv)
+            shop.fail_until.enqueue(attempt)
+            backend = configure(client=hasty, ttl=3)
+            job = backend.queue("default").get(timeout=WAIT_S)
+            task_started.connect(kill)
+            running = DaemonCall(lambda: backend.run(job), name="worker").start()
+            assert job.lost.wait(WAIT_S)
+            task_started.disconnect(kill)
+
+            servers.start(*flags).ready()
+
+            running.result(WAIT_S)
+            assert (reports.get_nowait().status, kv.queue("django/tasks/queues/default").count()) == (status, 0)
 
 
 def test_a_task_that_the_worker_cannot_import_stays_in_the_queue(
@@ -166,14 +267,28 @@ def test_the_worker_finishes_its_task_after_sigterm(configure: Configure, node: 
     configure()
     result = shop.stop_worker.enqueue()
 
-    done = subprocess.run(
-        [sys.executable, "-c", "from tests.adapters.shop import manage; manage()", "raftkv_worker", "--threads=2"],
-        cwd=Path(__file__).parents[2],
-        env=os.environ | {"RAFTKV_ENDPOINTS": node},
-        capture_output=True,
-        text=True,
-        timeout=PROGRAM_S,
-    )
+    run_worker(node, "--threads=2")
 
-    assert (done.returncode, done.stdout) == (0, "Waiting for tasks in default, mails\n"), done.stderr
     assert shop.stop_worker.get_result(result.id).return_value == "finished"
+
+
+@pytest.mark.long
+def test_sigterm_ends_a_worker_whose_task_hangs_beyond_its_time_limit(configure: Configure, node: str) -> None:
+    configure()
+    result = shop.hang.using(queue_name="mails").enqueue()
+    shop.stop_worker.enqueue()
+
+    run_worker(node, time_limit=0.5)
+
+    assert shop.hang.get_result(result.id).status == "FAILED"
+
+
+@pytest.mark.long
+def test_the_children_of_a_task_end_as_outside_a_worker(configure: Configure, node: str) -> None:
+    backend = configure()
+    results = [shop.fork_children.using(queue_name="mails").enqueue() for _ in range(5)]
+    shop.stop_worker.enqueue()
+
+    run_worker(node, attempts=1, ttl=600)
+
+    assert [backend.get_result(result.id).return_value for result in results] == [[45, 0, -15]] * 5

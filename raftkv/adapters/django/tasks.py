@@ -9,29 +9,45 @@ a worker dies, or an operator retries or deletes the job. The ID of a task begin
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 import json
 import math
 import re
 import secrets
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from traceback import format_exception
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import django
+from asgiref.sync import async_to_sync
 from django.conf import settings
+from django.db import connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from raftkv.adapters.clients import Store
 from raftkv.client import Job, JobInfo, JobQueue
-from raftkv.client.scheduling.attempts import log, seconds_of
+from raftkv.client.scheduling.attempts import (
+    ATTEMPTS_MAX,
+    PAUSES_S,
+    AttemptRules,
+    checked_time_limit,
+    is_outage,
+    log,
+    retried_through_outage,
+    seconds_of,
+)
+from raftkv.client.scheduling.claims import FOR_EVER_S
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.scheduling.running import ending_forked_children
 from raftkv.client.threads.forwarding import finished
-from raftkv.client.transaction import TxnOperation
-from raftkv.errors import ConfigError, LeaseLost, NotFound
+from raftkv.client.transaction import Condition, KeyReference, TxnOperation
+from raftkv.errors import ConfigError, LeaseLost, NotFound, RequestError
 
 if TYPE_CHECKING or django.VERSION >= (6,):
     from django.tasks import base, signals, task_backends
@@ -45,6 +61,9 @@ else:
     from django_tasks.exceptions import TaskResultDoesNotExist
     from django_tasks.utils import normalize_json
 
+T = TypeVar("T")
+
+TTL_S: Final = 10
 QUEUE_OPTIONS: Final = ("attempts", "pauses", "ttl", "time_limit")
 RESULT_TTL: Final = timedelta(days=7)
 JSON_BYTES_MAX: Final = 512 << 10
@@ -117,17 +136,21 @@ class RaftkvBackend(BaseTaskBackend):
         super().__init__(alias, params)
         self._store = Store(self.options, prefix="django/tasks/", others=("retry", "result_ttl", *QUEUE_OPTIONS))
         self._result_ttl_s = max(1, math.ceil(seconds_of("result_ttl", self.options.get("result_ttl", RESULT_TTL))))
+        self._time_limit_s = checked_time_limit(self.options.get("time_limit"))
 
-    def queue(self, name: str) -> JobQueue:
-        """Return the job queue behind one of Django's queues.
+    def queue(self, name: str, *, on_abandoned: Callable[[str], None] | None = None) -> JobQueue:
+        """Return the job queue behind one of Django's queues. It has no time limit, because `run` enforces that.
+        `on_abandoned` gets the IDs for `report_abandoned`, and must not block.
 
         Raises:
             ConfigError: the name or an option is invalid.
         """
         if not _QUEUE_NAME.fullmatch(name):
             raise ConfigError(f"the name of a queue is {name!r}; allowed: up to 38 letters, digits, '.', '_' and '-'")
-        options = {option: self.options[option] for option in QUEUE_OPTIONS if option in self.options}
-        return self._store.kv.queue(f"{self._store.prefix}queues/{name}", **options)
+        option = self.options.get
+        rules = AttemptRules.checked(option("attempts", ATTEMPTS_MAX), option("pauses", PAUSES_S), None)
+        rules = replace(rules, on_abandoned=on_abandoned)
+        return JobQueue(self._store.kv, f"{self._store.prefix}queues/{name}", option("ttl", TTL_S), rules)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         self.validate_task(task)
@@ -162,45 +185,94 @@ class RaftkvBackend(BaseTaskBackend):
             record.follow(job)
         return self._result(result_id, record)
 
-    def run(self, job: Job) -> None:
-        """Run the task of a job, and store its result.
+    def run(self, job: Job, *, on_time_limit: Callable[[], None] = lambda: None) -> None:
+        """Run the task of a job, and store its result. The requests wait through an outage.
 
-        If the task cannot be imported or the store fails, the queue logs the error and repeats the job.
+        If the task cannot be imported or the store refuses a request, the queue logs the error and repeats the job.
         An error in a receiver of `task_finished` is only logged, because the job has ended by then.
+
+        At the time limit, another thread records the failure and calls `on_time_limit`, while the task might run on.
         """
+
+        def time_out() -> None:
+            try:
+                with job:
+                    try:
+                        raise _too_long(self._time_limit_s)
+                    except TimeoutError as error:
+                        self._fail(job, record, error)
+            finally:
+                on_time_limit()
+                connections.close_all()  # Receivers might have opened some on this thread.
+
         with job:
-            record = Record.parse((self._store.kv.get(self._key(job.id)) or job).value)
+            record = Record.parse(self._stored(job))
             record.begin()
             result = self._result(job.id, record)
-            self._save(job, record)
+            self._save(job, record, job.fence)
             signals.task_started.send(type(self), task_result=result)
             try:
-                record.return_value = _checked_json(_call(result), "the return value")
+                with _time_limit(self._time_limit_s, time_out):
+                    value = _call(result, self._time_limit_s)
+                record.return_value = _checked_json(value, "the return value")
+            except _TimedOut:
+                return
             except BaseException as error:  # As in Django's own backends, sys.exit fails only the task.
                 self._fail(job, record, error)
                 return
-            record.status, record.finished_at = "SUCCESSFUL", _now()
-            self._write(job.id, record, job.done)
-            signals.task_finished.send_robust(type(self), task_result=self._result(job.id, record))
+            self._succeed(job, record)
+
+    def report_abandoned(self, task_id: str) -> None:
+        """Send `task_finished` for a task whose worker has died in the last attempt."""
+        try:
+            result = self._patiently(lambda: self.get_result(task_id), task_id)
+        except (ImportError, InvalidTask, TaskResultDoesNotExist, TypeError, ValueError) as error:
+            log.warning("task_finished is not sent for the failed task %s: %r", task_id, error)
+        else:
+            signals.task_finished.send_robust(type(self), task_result=result)
+
+    def _succeed(self, job: Job, record: Record) -> None:
+        def finish(put: TxnOperation) -> None:
+            try:
+                job.done(put)
+            except RequestError as error:
+                if not is_outage(error) or self._stored(job) != bytes(record):
+                    raise
+                job.fail()  # Only the response was lost. The job is gone, so this ends the attempt without a write.
+
+        record.status, record.finished_at = "SUCCESSFUL", _now()
+        self._patiently(lambda: self._write(job.id, record, finish), job)
+        signals.task_finished.send_robust(type(self), task_result=self._result(job.id, record))
 
     def _fail(self, job: Job, record: Record, error: BaseException) -> None:
         """Call this while the error is being handled, because receivers of the signal read `sys.exc_info`."""
         is_final = job.is_last_attempt or not self.options.get("retry", False)
         record.add_error(type(error), "".join(format_exception(error)))
         record.status, record.finished_at = ("FAILED", _now()) if is_final else ("READY", None)
-        self._save(job, record)
-        job.fail(error, retry=not is_final)
+        # The claim might have expired in an outage. The key of the job changes when another worker takes it.
+        self._save(job, record, KeyReference(job.item.key).mod_revision == job.item.mod_revision)
+        job.fail(error, retry=not is_final, timeout=FOR_EVER_S)
         if is_final:
             signals.task_finished.send_robust(type(self), task_result=self._result(job.id, record))
         else:
             log.warning("%s has failed in %r, and will be repeated", record.task, job, exc_info=error)
 
-    def _save(self, job: Job, record: Record) -> None:
+    def _stored(self, job: Job) -> bytes:
+        """Return the latest record of a job's task."""
+        return (self._patiently(lambda: self._store.kv.get(self._key(job.id)), job) or job).value
+
+    def _save(self, job: Job, record: Record, is_ours: Condition) -> None:
         def commit(put: TxnOperation) -> None:
-            if not self._store.kv.txn().when(job.fence).then(put).commit().succeeded:
+            if not self._store.kv.txn().when(is_ours).then(put).commit().succeeded:
                 raise LeaseLost(f"{job!r} no longer belongs to this worker")
 
-        self._write(job.id, record, commit)
+        self._patiently(lambda: self._write(job.id, record, commit), job)
+
+    def _patiently(self, request: Callable[[], T], subject: object) -> T:
+        async def send() -> T:
+            return request()
+
+        return finished(retried_through_outage(send, self._store.kv.sender, subject))
 
     def _write(self, task_id: str, record: Record, commit: Callable[[TxnOperation], None]) -> None:
         """Pass the put of a record to `commit`. An operation has no `ttl`, so it gets one of the shared leases."""
@@ -254,10 +326,51 @@ def backend_of(alias: str) -> RaftkvBackend:
     return backend
 
 
-def _call(result: Any) -> Any:
-    context = [base.TaskContext(task_result=result)] if result.task.takes_context else []
+class _TimedOut(Exception):
+    """A task has ended after its time limit, so its failure is already recorded."""
+
+
+@contextmanager
+def _time_limit(limit_s: float | None, time_out: Callable[[], None]) -> Iterator[None]:
+    """If the block takes too long, call `time_out` on another thread, and raise `_TimedOut` when both have ended."""
+    if limit_s is None:
+        yield
+        return
+    first = threading.Lock()
+    timer = threading.Timer(limit_s, lambda: time_out() if first.acquire(blocking=False) else None)
+    timer.start()
+    try:
+        yield
+    finally:
+        is_in_time = first.acquire(blocking=False)
+        timer.cancel()
+        timer.join()
+        if not is_in_time:
+            raise _TimedOut
+
+
+def _too_long(limit_s: float | None) -> TimeoutError:
+    return TimeoutError(f"the time limit of {limit_s:g} s has passed")
+
+
+def _call(result: Any, limit_s: float | None) -> Any:
+    """Call a task. A coroutine is cancelled at the time limit."""
+    task = result.task
+    args = [base.TaskContext(task_result=result), *result.args] if task.takes_context else result.args
+
+    async def cancellable() -> Any:
+        try:
+            async with asyncio.timeout(limit_s) as limit:
+                return await task.acall(*args, **result.kwargs)
+        except TimeoutError as error:
+            if limit.expired():
+                raise _too_long(limit_s) from error
+            raise
+
     with ending_forked_children():
-        return result.task.call(*context, *result.args, **result.kwargs)
+        if limit_s is not None and inspect.iscoroutinefunction(task.func):
+            return async_to_sync(cancellable)()
+        return task.call(*args, **result.kwargs)
 
 
 def _checked_json(value: Any, what: str) -> Any:

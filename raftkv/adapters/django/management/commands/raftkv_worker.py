@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
+import logging
+import multiprocessing
+import os
 import signal
+import sys
+import threading
 from argparse import ArgumentParser
-from collections.abc import Sequence
-from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from collections.abc import Callable
 from typing import Any, Final
 
 from django.core.management.base import BaseCommand, CommandError
-from django.db import close_old_connections, connections, reset_queries
 
+from raftkv.adapters.django.task_threads import TaskThreads
 from raftkv.adapters.django.tasks import RaftkvBackend, backend_of
-from raftkv.client import JobQueue
 from raftkv.errors import RaftkvError
 
 THREADS_MAX: Final = 256
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
-SIGNAL_CHECK_S: Final = 0.5
-"""If another thread receives a signal, its handler runs only when the main thread wakes up."""
 
 
 class Command(BaseCommand):
@@ -26,6 +27,21 @@ class Command(BaseCommand):
         "Run the tasks in raftkv's queues. SIGTERM or Ctrl-C ends the worker after its current tasks, and a second "
         "signal ends it at once. Example: manage.py raftkv_worker --queue mails --threads 4"
     )
+    _threads: TaskThreads | None = None
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        """End the process even if tasks hang. Python would wait for their threads and child processes."""
+        status = 1
+        try:
+            super().run_from_argv(argv)
+            status = 0
+        finally:
+            if self._threads is not None and self._threads.hung():
+                for child in multiprocessing.active_children():
+                    child.kill()
+                logging.shutdown()
+                sys.stdout.flush()
+                os._exit(status)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--backend", default="default", help="Name in the setting TASKS (default: default).")
@@ -38,11 +54,11 @@ class Command(BaseCommand):
         try:
             tasks = backend_of(backend)
             names = _queue_names(queue, tasks)
-            queues = [tasks.queue(name) for name in names]
-            _stop_at_signals(queues)
+            self._threads = TaskThreads(tasks, names)
+            _stop_at_signals(self._threads.stop)
             self.stdout.write(f"Waiting for tasks in {', '.join(names)}")
             self.stdout.flush()
-            _serve_all(tasks, queues * threads)
+            self._threads.serve(threads)
         except RaftkvError as error:
             raise CommandError(str(error)) from error
 
@@ -55,38 +71,27 @@ def _queue_names(chosen: list[str] | None, backend: RaftkvBackend) -> list[str]:
     return names
 
 
-def _stop_at_signals(queues: Sequence[JobQueue]) -> None:
-    def stop(*_: object) -> None:
+def _stop_at_signals(stop: Callable[[], None]) -> None:
+    """Call `stop` at the first signal. A forked child gets the earlier handlers back, so that it can be terminated."""
+
+    def handle(*_: object) -> None:
         for number in STOP_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
-        for queue in queues:
-            queue.stop()
+        stop()
 
-    for number in STOP_SIGNALS:
-        signal.signal(number, stop)
+    def block() -> None:
+        """A signal that reached the child before `restore` would be lost."""
+        forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
 
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, forking.mask)
 
-def _serve_all(backend: RaftkvBackend, queues: Sequence[JobQueue]) -> None:
-    """Serve each queue on a thread. If one fails, the others finish their tasks, and its error is raised."""
-    with ThreadPoolExecutor(len(queues), "raftkv-worker") as pool:
-        try:
-            loops = [pool.submit(_serve, backend, queue) for queue in queues]
-            while not wait(loops, SIGNAL_CHECK_S, FIRST_COMPLETED).done:
-                pass
-        finally:
-            for queue in queues:
-                queue.stop()
-    for loop in loops:
-        loop.result()
+    def restore() -> None:
+        while earlier:  # The children of this child keep its handlers.
+            signal.signal(*earlier.popitem())
+        unblock()
 
-
-def _serve(backend: RaftkvBackend, queue: JobQueue) -> None:
-    """Treat database connections as Django does around a request."""
-    try:
-        for job in queue:
-            reset_queries()
-            close_old_connections()
-            backend.run(job)
-            close_old_connections()
-    finally:
-        connections.close_all()
+    forking = threading.local()
+    earlier = {number: signal.signal(number, handle) or signal.SIG_DFL for number in STOP_SIGNALS}
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
