@@ -181,8 +181,8 @@ def test_requests_beyond_a_limit_name_its_flag(kv: raftkv.Client) -> None:
     with pytest.raises(raftkv.InvalidArgument, match="too many operations") as many:
         kv.txn().then(*(kv.op.put(str(number), "v") for number in range(129))).commit()
 
-    assert "--max-request-bytes" in large.value.__notes__[0]
-    assert "--max-txn-ops" in many.value.__notes__[0]
+    assert "--max-request-bytes of the servers (default: 1.5 MiB)" in str(large.value)
+    assert "--max-txn-ops" in str(many.value)
 
 
 def test_a_value_larger_than_a_batch_can_be_stored(kv: raftkv.Client) -> None:

@@ -21,7 +21,7 @@ from raftkv.client.sending import SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.transaction import TxnOperation
-from raftkv.errors import REQUEST_TOO_LARGE, ConfigError, RequestError
+from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
@@ -111,23 +111,31 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         Args:
             value: as for `AsyncClient.put`.
             id: an ID of your choice, of up to 200 bytes. While a job with this ID is waiting, delayed or running,
-                nothing is added.
+                nothing is added; `create` reports this.
             delay: seconds, a `timedelta` or a text such as "5m", before which the job does not begin.
             at: the same as a `datetime` with a time zone.
             timeout: seconds for this request. The job's run time is limited by `time_limit` of the worker's queue.
         """
         due_ns = _due_ns(delay, at)
         key = new_key(id, due_ns)
-        try:
-            if id is None and not due_ns:
-                await self._client.sender.send(calls.put(self._store.jobs + key, value), timeout)
-            else:
-                await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
-        except RequestError as error:
-            if error.message.startswith((REQUEST_TOO_LARGE, "grpc: received message larger than max")):
-                error.args = (f"{error.message}; allowed: a job below --max-request-bytes (default: 1.5 MiB)",)
-            raise
+        if id is None and not due_ns:
+            await self._client.sender.send(calls.put(self._store.jobs + key, value), timeout)
+        else:
+            await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
         return id_of(key).decode()
+
+    async def create(
+        self,
+        value: Value,
+        *,
+        id: str,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Like `put`, but return whether the job was added: False if one with this ID is waiting, delayed or running."""
+        due_ns = _due_ns(delay, at)
+        return await self._add(self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns), timeout)
 
     async def get(self, *, timeout: float | None = None) -> AsyncJob:
         """Wait for a job, and take it. While this process lives and renews its lease, no other worker can take the same
@@ -199,6 +207,7 @@ class JobQueue(Jobs, Iterator[Job]):
     """A queue of jobs. Create it with `Client.queue`."""
 
     put = blocking(AsyncJobQueue.put)
+    create = blocking(AsyncJobQueue.create)
     count = blocking(AsyncJobQueue.count)
     counts = blocking(AsyncJobQueue.counts)
     find = blocking(AsyncJobQueue.find)

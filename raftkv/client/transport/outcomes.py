@@ -59,12 +59,13 @@ _OURS = "raftkv: "
 """Prefix of errors about sessions. Such an error rejects only the last attempt; an earlier one might have been applied.
 """
 
-_NOTES = {
-    REQUEST_TOO_LARGE: "a request has up to 1.5 MiB, unless servers are started with another --max-request-bytes",
-    TOO_MANY_OPERATIONS: "a transaction has up to 128 operations, unless servers are started with another --max-txn-ops; "
-    "put_many() splits rows by itself",
+_SIZE_LIMIT = "a request of up to --max-request-bytes of the servers (default: 1.5 MiB)"
+_LIMITS = {
+    REQUEST_TOO_LARGE: _SIZE_LIMIT,
+    "grpc: received message larger than max": _SIZE_LIMIT,
+    TOO_MANY_OPERATIONS: "up to --max-txn-ops of the servers (default: 128); put_many() splits rows by itself",
 }
-"""Explanations that the client adds to error texts of etcd."""
+"""Limits that the client adds to the text of an error. Its `message` stays etcd's, which programs compare."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,8 +106,9 @@ class Failure:
 
     def error_of(self, outcome: Outcome) -> RequestError:
         error = request_error(self.code, self.message, outcome=outcome)
-        if self.message in _NOTES:
-            error.add_note(_NOTES[self.message])
+        is_refused = self.outcome is Outcome.NOT_APPLIED  # Otherwise, the response was too large.
+        if is_refused and (limit := _LIMITS.get(self.message.partition(" (")[0])):
+            error.args = (f"{self.message}; allowed: {limit}",)
         return error
 
     def _outcome_of(self, operation: Operation[Any]) -> Outcome:

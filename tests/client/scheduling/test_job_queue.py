@@ -528,6 +528,16 @@ def test_a_job_that_is_too_large_is_refused_with_the_limit(node: str, name: str,
     assert "allowed" not in refused.value.message
 
 
+@pytest.mark.parametrize("delay", [None, "1h"])
+def test_create_returns_whether_it_has_added_a_job(kv: raftkv.Client, name: str, delay: str | None) -> None:
+    queue = kv.queue(name)
+
+    assert [queue.create(value, id="ann", delay=delay) for value in ("first", "second")] == [True, False]
+    assert found(queue, "ann").text == "first"
+    assert queue.delete("ann")
+    assert queue.create("third", id="ann")
+
+
 def test_a_queue_cannot_be_pickled() -> None:
     with raftkv.connect() as kv, pytest.raises(TypeError, match="belongs to this process"):
         pickle.dumps(kv.queue("mails"))
