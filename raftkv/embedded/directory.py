@@ -5,6 +5,7 @@
 `kv.sock`        is the member's socket for clients.
 `member.log`     is the member's log; `member.log.1` and `member.log.2` are older logs.
 `member.version` has the highest cluster version that the member supports, and was modified at its last upgrade.
+`member.ready`   names the last member process that became ready and sends heartbeats.
 `member.standby` is the work directory of the backup, if there is one.
 `node/`          is the data directory.
 `sockets`        is a link to a shorter path of this directory, if the paths of the sockets would be too long.
@@ -117,6 +118,10 @@ class Home:
     @property
     def log(self) -> Path:
         return self.directory / "member.log"
+
+    @property
+    def ready(self) -> Path:
+        return self.directory / "member.ready"
 
     @property
     def data(self) -> Path:

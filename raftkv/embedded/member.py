@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import re
 import shlex
@@ -73,8 +74,8 @@ def member(
     the hosts is sufficient. All processes of a host share one member. The first process on a host starts the member. If
     the member's process ends, one of the application's processes starts it again.
 
-    If the environment variable RAFTKV_ENDPOINTS is set, no member is started, and the function returns the client of
-    `raftkv.connect()`.
+    If the environment variable RAFTKV_ENDPOINTS is set, no member is started, and the function logs a warning and
+    returns the client of `raftkv.connect()`.
 
     Args:
         directory: directory for the member's data and log, which is created if it does not exist. Each host and each
@@ -100,7 +101,7 @@ def member(
             nor macOS, or `sys.executable` is not Python.
         MemberStartError: the member did not start, or is not ready in time.
     """
-    if os.environ.get(ENVIRONMENT):
+    if _is_replaced(directory):
         return connect(timeout=timeout, user=user, password=password)
     login = login_of(user, password, with_environment=False)
     supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
@@ -132,7 +133,7 @@ async def member_async(
     async with raftkv.aio.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3") as kv:
         await kv.put("config/mode", "blue")
     """
-    if os.environ.get(ENVIRONMENT):
+    if _is_replaced(directory):
         async with connect_async(timeout=timeout, user=user, password=password) as kv:
             yield kv
         return
@@ -144,6 +145,16 @@ async def member_async(
             yield kv
     finally:
         await asyncio.to_thread(supervisor.close)
+
+
+def _is_replaced(directory: str | os.PathLike[str]) -> bool:
+    """Return whether the environment names a cluster to use instead of a member, and warn if so."""
+    if endpoints := os.environ.get(ENVIRONMENT):
+        logging.getLogger("raftkv.member").warning(
+            "raftkv.member ignores the directory %s and uses the store at %s, because %s is set",
+            *(directory, endpoints, ENVIRONMENT),
+        )
+    return bool(endpoints)
 
 
 def _supervisor(

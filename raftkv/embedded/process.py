@@ -33,6 +33,7 @@ from raftkv.embedded.create_or_join import (
     why_foreign,
 )
 from raftkv.embedded.directory import Home, Settings
+from raftkv.embedded.hanging import mark_ready
 from raftkv.embedded.workers import Attendance
 from raftkv.errors import ConfigError, RaftkvError, RequestError
 from raftkv.net.addresses import host_of, port_of, url_of
@@ -105,6 +106,7 @@ async def _run(home: Home, settings: Settings) -> None:
     member = _Member(home, settings, attendance)
     running = asyncio.create_task(member.run())
     deserted = asyncio.create_task(attendance.deserted())
+    heartbeats = asyncio.create_task(attendance.send_heartbeats())
     try:
         await asyncio.wait([running, deserted], return_when=asyncio.FIRST_COMPLETED)
         if not member.has_started:  # Once the node runs, it stops by itself, and must not be cancelled.
@@ -119,6 +121,7 @@ async def _run(home: Home, settings: Settings) -> None:
         raise
     finally:
         deserted.cancel()
+        heartbeats.cancel()
         await attendance.close()
 
 
@@ -232,6 +235,7 @@ class _Member:
                 # With a tie-breaker, one of two hosts can continue alone when the other host is lost.
                 if voters >= needed or (self._had_data and table.tie_breaker is not None):
                     await _wait_for_expiry(node)
+                    await asyncio.to_thread(mark_ready, self._home)
                     self._attendance.tell("ready", name=self._config.name, version=__version__)
                     return
                 why = await why_alone(self._config, self._others, node.cluster_id)

@@ -34,6 +34,7 @@ from raftkv.client.synchronous import Client
 from raftkv.client.threads.forks import park_during_forks
 from raftkv.client.transport.login import Login
 from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home, Settings
+from raftkv.embedded.hanging import HEARTBEAT_S, Silence, kill_if_ready
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
 from raftkv.errors import MemberStartError, PermissionDenied, RequestError
 from raftkv.lab.cluster.logs import tail
@@ -87,6 +88,7 @@ class Supervisor:
         """The last message that the member has sent; `workers.py` describes all messages."""
         self._unfinished = b""
         """The beginning of the next message."""
+        self._silence = Silence()
         self._backup_problem = ""
         self._differences: list[str] = []
         """The differences from the running member's settings that this worker last warned about."""
@@ -372,14 +374,26 @@ class Supervisor:
 
     def _receive(self, connection: socket.socket, end: float) -> bool:
         """Receive and handle the next bytes from the member; False if the member has closed the connection."""
-        if not self._wait(end - time.monotonic(), connection):
-            raise self._late()
+        while not self._wait_for_heartbeat(connection, end):
+            if self._silence.is_too_long:
+                self._silence = Silence()
+                kill_if_ready(self._home, _process_of(connection, self._told.get("pid", 0)))
+            if time.monotonic() >= end:
+                raise self._late()
+        self._silence = Silence()
         try:
             news = connection.recv(4096)
         except OSError:
             return False
         self._take_in(news)
         return bool(news)
+
+    def _wait_for_heartbeat(self, connection: socket.socket, end: float) -> bool:
+        began = time.monotonic()
+        try:
+            return self._wait(0 if self._silence.is_too_long else min(HEARTBEAT_S, end - began), connection)
+        finally:  # Frequent forks interrupt every wait.
+            self._silence.add(time.monotonic() - began)
 
     def _late(self) -> MemberStartError:
         text = self._told.get("text") or "its process has not answered yet"

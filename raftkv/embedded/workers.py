@@ -12,6 +12,8 @@ worker was killed. The member sends lines of JSON:
 The lines "starting" and "ready" also have the field "settings", with the settings that the member was started with,
 and "pid", with its process ID. With a backup, the last line is sent again whenever its field "backup" changes. This is
 null until the backup has tried its archive, and then the backup's latest problem, or empty.
+
+The last line is also repeated as a heartbeat; see `hanging.py`.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from raftkv.embedded.directory import Settings
+from raftkv.embedded.hanging import HEARTBEAT_S
 from raftkv.net.listeners.ports import bound_sockets
 
 FIRST_WORKER_S: Final = 30.0
@@ -87,6 +90,14 @@ class Attendance:
             self._line = line
             for worker in self._workers | self.leaving:
                 worker.transport.write(line)
+
+    async def send_heartbeats(self) -> None:
+        """Repeat the last line to the workers, except to those that have stopped reading."""
+        while True:
+            await asyncio.sleep(HEARTBEAT_S)
+            for worker in self._workers:
+                if not worker.transport.get_write_buffer_size():
+                    worker.transport.write(self._line)
 
     async def somebody(self) -> None:
         """Wait until a worker is connected."""

@@ -197,13 +197,29 @@ def test_a_program_without_a_python_interpreter_is_refused(
         raftkv.member(home)
 
 
-def test_endpoints_in_the_environment_replace_the_member(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RAFTKV_ENDPOINTS", "10.0.0.1:2379")
+def test_endpoints_in_the_environment_replace_the_member(
+    home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("RAFTKV_ENDPOINTS", endpoint := f"unix://{home}.sock")
 
     with raftkv.member(home) as kv:
-        assert kv.endpoints == ("10.0.0.1:2379",)
+        assert kv.endpoints == (endpoint,)
 
     assert not home.exists()
+    assert f"ignores the directory {home} and uses the store at {endpoint}" in caplog.text
+
+
+@pytest.mark.long
+def test_the_test_in_the_manual_ignores_endpoints_in_the_environment(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTKV_ENDPOINTS", f"unix://{home}.sock")
+    blocks = (Path(__file__).parents[2] / "docs/embedding.md").read_text().split("```")
+    (code,) = (block.removeprefix("py") for block in blocks if "def test_mode" in block)
+
+    exec(f"{code}\ntest_mode(*fixtures)", {"raftkv": raftkv, "fixtures": (home, monkeypatch)})
+
+    assert (home / "node").exists()
 
 
 @pytest.mark.parametrize("hosts", ["10.0.0.1:", "http://10.0.0.1", "10.0.0.1:99999", "user@10.0.0.1", "a b"])

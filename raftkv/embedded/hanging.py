@@ -1,0 +1,62 @@
+"""Kills a member that hangs, so that a worker starts a new one. Acknowledged writes survive this like any crash.
+
+The member's event loop sends heartbeats to the workers. Silence proves nothing about a member that is still starting,
+or one of release 0.4 or earlier. A worker therefore kills only the process that is named in the file `member.ready`.
+Unlike a message, this file also reaches a worker that connects after the member has begun to hang.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+from typing import TYPE_CHECKING, Final
+
+from raftkv.embedded.directory import Home
+
+if TYPE_CHECKING:
+    from raftkv.lab.cluster.process import ProcessRef
+
+log = logging.getLogger("raftkv.member")
+
+HEARTBEAT_S: Final = 2.0
+SILENCE_S_MAX: Final = 20.0
+"""Less than the 30 seconds after which gunicorn replaces a worker that waits for the member."""
+
+
+def mark_ready(home: Home) -> None:
+    """Allow the workers to kill this process if it hangs."""
+    from raftkv.lab.cluster.process import ProcessRef
+
+    try:
+        home.ready.write_bytes(_name_of(ProcessRef.of(os.getpid())))
+    except OSError as error:
+        log.warning("this member will not be restarted if it hangs: %s", error)
+
+
+class Silence:
+    """The time for which a worker has waited for a message of the member."""
+
+    def __init__(self) -> None:
+        self._seconds = 0.0
+
+    def add(self, waited_s: float) -> None:
+        """Count one wait for a heartbeat. If it took longer, the whole host might have been paused."""
+        self._seconds += min(waited_s, HEARTBEAT_S)
+
+    @property
+    def is_too_long(self) -> bool:
+        return self._seconds >= SILENCE_S_MAX
+
+
+def kill_if_ready(home: Home, member: ProcessRef) -> None:
+    """Kill a silent member, provided that it has called `mark_ready`."""
+    try:
+        if home.ready.exists() and home.ready.read_bytes() == _name_of(member) and member.send(signal.SIGKILL):
+            log.error("the member in %s has hung for %g s, and is restarted", home.directory, SILENCE_S_MAX)
+    except OSError as error:
+        log.error("the member in %s hangs, and cannot be restarted: %s", home.directory, error)
+
+
+def _name_of(process: ProcessRef) -> bytes:
+    return f"{process.pid} {process.started}\n".encode()
