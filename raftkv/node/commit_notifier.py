@@ -30,10 +30,12 @@ class CommitNotifier:
         self._timer: asyncio.TimerHandle | None = None
 
     def received(self, messages: Sequence[Message]) -> None:
-        """Record which followers forward requests."""
+        """Record which followers forward requests, and send them a delayed commit index, which a read needs."""
         for message in messages:
             if isinstance(message, (ProposeRequest, ReadIndexRequest)):
                 self._asked_at[message.sender] = self._loop.time()
+                if (notice := self._waiting.pop(message.sender, None)) is not None:
+                    self._transport.send([notice])
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send messages to other nodes at once. A message that only carries a new commit index is delayed."""

@@ -176,7 +176,7 @@ class Leader:
             case ProposeRequest():
                 self._on_propose(state, message)
             case ReadIndexRequest():
-                self._add_read(state, PendingRead(message.sender, message.context))
+                self._on_read_index(state, message)
             case TransferLeadership():
                 self.transfer_leadership(state, message.target)
             case _:
@@ -326,6 +326,21 @@ class Leader:
 
     def read_index(self, state: State, context: int) -> None:
         self._add_read(state, PendingRead(state.node_id, context))
+
+    def _on_read_index(self, state: State, request: ReadIndexRequest) -> None:
+        read = PendingRead(request.sender, request.context)
+        if self._confirms_itself(state, request):
+            self._answer_read(state, read, state.log.commit_index)
+        else:
+            self._add_read(state, read)
+
+    def _confirms_itself(self, state: State, request: ReadIndexRequest) -> bool:
+        """Whether the request proves that a quorum was still in this term after its read had arrived."""
+        return (
+            request.term == state.term
+            and state.has_committed_in_term
+            and has_quorum(state.membership, (state.node_id, request.sender))
+        )
 
     def _add_read(self, state: State, read: PendingRead) -> None:
         if state.has_committed_in_term:

@@ -4,6 +4,9 @@ When a read arrives, the leader records its commit index. The read may use the s
 answered a later heartbeat, which proves that the node was still the leader. Heartbeat rounds are therefore numbered
 within a term, and followers return the number. All reads between two calls of `Raft.ready()` share the next round.
 
+A follower's request is itself such a proof if it has the leader's term, and the two nodes are a quorum. It then needs no
+round. It proves nothing about other reads, which might have arrived after it was sent.
+
 A new leader might not know yet that some entries are committed, although the previous leader has already applied them.
 Reads therefore wait until it has committed an entry of its own term.
 """

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.node import commit_notifier as commit_news
 from raftkv.node.commit_notifier import CommitNotifier
-from raftkv.raft import AppendRequest, HeartbeatRequest, Message, ProposeRequest
+from raftkv.raft import AppendRequest, HeartbeatRequest, Message, ProposeRequest, ReadIndexRequest
 from tests.support import eventually
 
 
@@ -46,6 +46,16 @@ async def test_only_the_last_commit_index_is_sent() -> None:
 
     await eventually(lambda: sent.messages)
     assert sent.messages == [news(2, 6), news(3, 5)]
+
+
+async def test_a_follower_that_requests_a_read_gets_its_delayed_commit_index_at_once() -> None:
+    sent = Sent()
+    way = CommitNotifier(sent)
+    way.send([news(2, 5), news(3, 5)])
+
+    way.received([ReadIndexRequest(sender=3, receiver=1, term=1, context=1)])
+
+    assert sent.messages == [news(3, 5)]
 
 
 async def test_an_append_replaces_a_waiting_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:

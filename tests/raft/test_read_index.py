@@ -14,7 +14,8 @@ from raftkv.raft import (
     RoleName,
     VoteRequest,
 )
-from tests.raft.cluster import Group, change, cluster
+from raftkv.raft.tie_breaker import TieBreakerRecord
+from tests.raft.cluster import Group, change, cluster, voters
 
 
 def test_simultaneous_reads_share_one_heartbeat_round() -> None:
@@ -46,10 +47,58 @@ def test_the_same_followers_confirm_successive_reads() -> None:
 
 
 def test_a_follower_that_requests_a_read_gets_the_commit_index_with_its_heartbeat() -> None:
-    group = cluster(3).elect(1)
-    group[1].step(ReadIndexRequest(sender=3, receiver=1, term=1, context=9))
+    group = cluster(5).elect(1)
+    group[1].step(ReadIndexRequest(sender=5, receiver=1, term=1, context=9))
 
-    assert beats_of(group, 1) == [3]
+    assert beats_of(group, 1) == [2, 5]
+
+
+@pytest.mark.parametrize(("count", "messages"), [(2, 2), (3, 2), (4, 6), (5, 6)])
+def test_a_follower_read_takes_two_messages_if_leader_and_follower_are_a_quorum(count: int, messages: int) -> None:
+    group = cluster(count).elect(1)
+    group.sent.clear()
+
+    group[2].read_index(5)
+    group.settle()
+
+    assert (group.nodes[2].reads, len(group.sent)) == ({5: 1}, messages)
+
+
+def is_answered_at_once(group: Group, *, sender: int, term: int = 1) -> bool:
+    group[1].step(ReadIndexRequest(sender=sender, receiver=1, term=term, context=9))
+    return any(isinstance(message, ReadIndexResponse) for message in group[1].ready().messages)
+
+
+@pytest.mark.parametrize(("sender", "term"), [(4, 1), (7, 1), (2, 0)], ids=["learner", "stranger", "earlier term"])
+def test_only_the_read_request_of_a_voter_in_the_same_term_confirms_itself(sender: int, term: int) -> None:
+    assert not is_answered_at_once(
+        cluster(4, membership=voters(1, 2, 3, learners=[4])).elect(1), sender=sender, term=term
+    )
+
+
+def test_a_read_request_in_a_joint_configuration_needs_both_majorities() -> None:
+    group = cluster(4, membership=voters(1, 2, 3, learners=[4])).elect(1)
+    group[1].propose_membership(change(1, 2, 4), b"")
+
+    assert [node for node in (2, 3, 4) if is_answered_at_once(group, sender=node)] == [2]
+
+
+def test_the_tie_breaker_does_not_complete_the_quorum_of_a_read_request() -> None:
+    assert not is_answered_at_once(cluster(4).use_record(TieBreakerRecord(0)).elect(1), sender=2)
+
+
+def test_a_repeated_read_request_confirms_no_later_read_of_a_deposed_leader() -> None:
+    group = cluster(3, election_timeout_ticks=10, heartbeat_interval_ticks=2).elect(1)
+    group[2].read_index(1)
+    (delayed,) = group.take(ReadIndexRequest)
+    group.isolate(1).tick(60, nodes=[2, 3])
+    group[1].read_index(2)
+
+    for _ in range(2):
+        group[1].step(delayed)
+        group.settle()
+
+    assert (group[1].role, group.nodes[1].reads) == (RoleName.LEADER, {})
 
 
 def test_all_followers_are_asked_if_a_chosen_one_does_not_respond() -> None:
@@ -100,6 +149,7 @@ def test_reads_wait_for_a_commit_in_the_leaders_own_term() -> None:
         group[1].step(HeartbeatResponse(sender=2, receiver=1, term=2, read_round=0))
     group.run_node(1)
     assert group.nodes[1].reads == {}
+    assert not is_answered_at_once(group, sender=2, term=2)
 
     group.settle()
 

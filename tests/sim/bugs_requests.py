@@ -18,6 +18,7 @@ from raftkv.raft import (
 from raftkv.raft.follower import Follower
 from raftkv.raft.leader import Leader
 from raftkv.raft.membership import MembershipHistory, next_membership
+from raftkv.raft.quorum import has_quorum
 from raftkv.raft.read_index import ReadIndexQueue
 from raftkv.raft.ready import ReadState
 from raftkv.raft.replication import Replication
@@ -71,6 +72,19 @@ def deposed_leader_confirms_its_reads(plant: Planter) -> None:
             self._answer_read(state, read, state.log.commit_index)
 
     plant(Leader, "leave", leave)
+
+
+@bug(29, seed=1)
+def read_request_confirms_itself_without_a_quorum(plant: Planter) -> None:
+    plant(Leader, "_confirms_itself", lambda self, state, request: state.has_committed_in_term)
+
+
+@bug(26, seed=8)
+def read_request_confirms_itself_before_the_first_commit(plant: Planter) -> None:
+    def confirms(self: Leader, state: State, request: Any) -> bool:
+        return request.term == state.term and has_quorum(state.membership, (state.node_id, request.sender))
+
+    plant(Leader, "_confirms_itself", confirms)
 
 
 @bug(30)

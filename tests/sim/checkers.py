@@ -17,6 +17,8 @@ from raftkv.raft import (
     Membership,
     Message,
     Raft,
+    ReadIndexRequest,
+    ReadIndexResponse,
     Ready,
     RoleName,
     SnapshotMeta,
@@ -110,6 +112,10 @@ class Checkers:
     chains: dict[int, int] = field(default_factory=dict)
     effects: dict[tuple[int, int, int], int] = field(default_factory=dict)
     """Batches that took effect, with their index."""
+    requests: dict[tuple[int, int], int] = field(default_factory=dict)
+    """Follower and context of each forwarded read, to the number of earlier ones."""
+    contacts: dict[tuple[int, int], int] = field(default_factory=dict)
+    """Sender and receiver, to the number of forwarded reads at the time of their last message."""
     terms_led: int = 0
     changes: int = 0
     takeovers: int = 0
@@ -148,6 +154,12 @@ class Checkers:
             if save.entries:
                 self._appended(member, save.entries)
         self.after(member)
+        for message in ready.messages:
+            if type(message) is ReadIndexRequest:
+                self.requests.setdefault((member.id, message.context), len(self.requests))
+            elif type(message) is ReadIndexResponse and not message.rejected:
+                self._read_has_quorum(member, self.requests[message.receiver, message.context])
+            self.contacts[member.id, message.receiver] = len(self.requests)
         for entry in ready.committed:
             known = self.committed[entry.index - 1].entry if entry.index <= len(self.committed) else None
             if known is not entry and known != entry:
@@ -421,6 +433,18 @@ class Checkers:
         key = (origin, incarnation, sequence)
         if self.effects.setdefault(key, entry.index) != entry.index:
             raise Violation("at most once", f"batch {key} takes effect at {self.effects[key]} and {entry}")
+
+    def _read_has_quorum(self, leader: Any, request: int) -> None:
+        """A leader confirms a forwarded read only if the rest of a quorum has sent it a message since the read began."""
+        nodes = {leader.id, *(node for (node, to), at in self.contacts.items() if to == leader.id and at > request)}
+        # The same step might have begun and ended a joint configuration after the response.
+        if not any(is_quorum(membership, nodes.__contains__) for _, membership in leader.view.configs[-3:]):
+            raise Violation("reads have a quorum", f"leader {leader.id} confirms a read with {sorted(nodes)}")
+
+    def read_confirmed(self, member: Any, term_led: int) -> None:
+        """A deposed leader confirms no read, even if its successor, who leads `term_led`, has committed nothing yet."""
+        if member.raft.term < term_led:
+            raise Violation("linearizable reads", f"node {member.id} reads in term {member.raft.term}, not {term_led}")
 
     def read_done(self, member: Any, begun_at: int, index: int) -> None:
         """A read that began when `begun_at` was committed is answered from the state at `index`."""

@@ -111,7 +111,8 @@ class Member:
         )
         self.proposals = Proposals(self.id, self.incarnation)
         self.reads = Reads(first_context=self.incarnation << CONTEXT_BITS)
-        self._contexts: dict[int, int] = {}
+        self._contexts: dict[int, tuple[int, int]] = {}
+        """For each read: the last committed index, and the last term with a leader, when it began."""
         self._sync_number = 0
         self._saves: deque[tuple[Save | SnapshotMeta, tuple[Message, ...]]] = deque()
         self._held_saves: list[tuple[Save, tuple[Message, ...]]] | None = None
@@ -357,7 +358,7 @@ class Member:
                 self._retry_timer.reset()
         context = self.reads.next_round()
         if context is not None:
-            self._contexts[context] = self.checkers.last_committed
+            self._contexts[context] = self.checkers.last_committed, max(self.checkers.leaders, default=0)
             self.raft.read_index(context)
 
     def ask_again(self) -> None:
@@ -389,9 +390,10 @@ class Member:
             self._queue_job(ready.committed)
             self._apply_queued_index = ready.committed[-1].index
         for state in ready.read_states:
-            floor = self._contexts.pop(state.context, 0)
+            floor, term_led = self._contexts.pop(state.context, (0, 0))
             if state.index is not None:
                 self.checkers.read_done(self, floor, state.index)
+                self.checkers.read_confirmed(self, term_led)
             self.reads.answered(state.context, state.index)
             self._is_leader_awaited |= state.index is None
         if reads := self.reads.take_ready(self._apply_queued_index):
