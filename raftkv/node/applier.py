@@ -2,8 +2,9 @@
 
 Jobs come through one queue and run in order, so a read sees every entry that was queued before it. LMDB's write
 transaction stays open between commits, and only this thread begins and ends it. While the thread is idle, the event
-loop may use the state: it answers reads of single keys and, if there are watches, applies single puts, which is faster
-than two thread switches. A page that is not in memory then blocks the event loop until it is read from disk.
+loop may use the state: it does short work itself, which is faster than two thread switches. Reads and entries are short
+if they name a few single keys (`short_entries`). The loop never commits, but a page that is not in memory blocks it until
+it is read from disk. It therefore applies no entries for a while after any thread has had to wait for a page.
 
 `ApplyQueue` contains the steps, and `Applier` runs them on the thread. The simulator uses `ApplyQueue` without a
 thread.
@@ -12,6 +13,7 @@ thread.
 from __future__ import annotations
 
 import queue
+import resource
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -46,6 +48,8 @@ PART_BYTES = 64 << 10
 LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
 """The event loop applies waiting entries itself only if they are within this size and `LOOP_ENTRIES_MAX`."""
+UNCACHED_S = 10.0
+"""Time after a page was read from disk during which only the thread applies entries."""
 UPKEEP_COUNTED_MAX_S = 1.0
 """Limit of the time for commits and compaction in one `Applied` event. A stall says little about the speed."""
 
@@ -59,7 +63,7 @@ class ApplyQueue:
 
     `post` is called on both the apply thread and the event loop. The queue needs no bound: the Raft core limits the
     entries in memory, and reads are limited by the requests that clients have in progress. `clock` measures
-    how long entries take to apply, for `raftkv.node.pacing`.
+    how long entries take to apply, for `raftkv.node.pacing`. `page_faults` counts the waits for pages from disk.
     """
 
     def __init__(
@@ -69,7 +73,13 @@ class ApplyQueue:
         *,
         wanted: tuple[NodeId, int],
         clock: Callable[[], float] = lambda: 0.0,
+        page_faults: Callable[[], int] = lambda: 0,
     ) -> None:
+        self._page_faults = page_faults
+        self._faults_count = page_faults()
+        self._cached_at = 0.0
+        self._has_failed = False
+        """Whether work on the event loop has failed. The state might contain half an entry, and must not be committed."""
         self._machine = machine
         self._clock = clock
         self._upkeep_s = 0.0
@@ -107,8 +117,10 @@ class ApplyQueue:
         self._held += entries
         for entry in entries:
             self._held_bytes += entry.size
-        if len(self._held) > HELD_MAX or self._held_bytes > PART_BYTES or not can_defer:
+        if len(self._held) > HELD_MAX or self._held_bytes > PART_BYTES:
             self._wake()
+        elif not can_defer:
+            self._apply_held()
         elif self._is_observed:
             # First send the responses that are already known, and apply the entries afterwards.
             self._post(ApplierIdle(self._apply_held))
@@ -141,26 +153,32 @@ class ApplyQueue:
         if not self._early_acks.borrow():
             return False
         try:
-            if not (self._is_waiting and self._machine.is_ready and self._apply_few()):
+            if self._has_failed or not (self._is_waiting and self._machine.is_ready and self._apply_few()):
                 return False
             work(self._machine)
         except BaseException as error:
+            self._has_failed = True
             self._post(Failed(error))
         finally:
             self._early_acks.give_back()
         return True
 
     def _apply_few(self) -> bool:
-        """Apply `_held` if it has only a few plain puts. Returns whether all committed entries are applied now."""
+        """Apply `_held` if that takes little time. Returns whether all committed entries are applied now."""
         held = self._held
         is_few = len(held) <= LOOP_ENTRIES_MAX and self._held_bytes <= LOOP_BYTES_MAX
-        if held and is_few and self._early_acks.has_acked(held[-1].index):
-            if held[0].index != self._machine.applied_index + 1:
-                return False
+        if held and is_few and self._machine.is_ready_for(held) and self._is_cached():
             self._early_acks.state_changed()
             for _ in self._steps_of(self._take_held()):
                 pass
         return not self._held and self.given_index == self._machine.applied_index
+
+    def _is_cached(self) -> bool:
+        """Whether the pages that are in use seem to be in memory."""
+        now, count = self._clock(), self._page_faults()
+        if count != self._faults_count:
+            self._faults_count, self._cached_at = count, now + UNCACHED_S
+        return now >= self._cached_at
 
     def call(
         self,
@@ -218,6 +236,8 @@ class ApplyQueue:
         """
         try:
             is_open = self._next(wait_s)
+            if self._has_failed:
+                return False
             if self._applying is not None:
                 return True
             if self._machine.commit_due():
@@ -284,19 +304,19 @@ class ApplyQueue:
         self.pause()
         try:
             task = self._tasks.get(timeout=wait_s)
+            self._is_idle = False
         except queue.Empty:
-            self.resume()
-            if self._held:
-                self._post(ApplierIdle(self._wake))
-            self._is_idle = True
-            self._machine.compact_when_idle()
-            return True
+            task, self._is_idle = self._when_idle, True
         self.resume()
-        self._is_idle = False
-        if task is None:
+        if task is None or self._has_failed:
             return False
         task()
         return True
+
+    def _when_idle(self) -> None:
+        if self._held:
+            self._post(ApplierIdle(self._wake))
+        self._machine.compact_when_idle()
 
     def _count_upkeep(self, began: float) -> None:
         self._upkeep_s = min(self._upkeep_s + self._clock() - began, UPKEEP_COUNTED_MAX_S)
@@ -375,11 +395,15 @@ def _result_of(job: Callable[[StateMachine], Any], machine: StateMachine) -> Any
         return error
 
 
+def _major_faults() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_majflt
+
+
 class Applier(ApplyQueue):
     """Runs the jobs of an `ApplyQueue` on a separate thread."""
 
     def __init__(self, machine: StateMachine, post: Callable[[Event], None], *, wanted: tuple[NodeId, int]) -> None:
-        super().__init__(machine, post, wanted=wanted, clock=time.monotonic)
+        super().__init__(machine, post, wanted=wanted, clock=time.monotonic, page_faults=_major_faults)
         self._thread = threading.Thread(target=self._run, name="raftkv-apply", daemon=True)
 
     def start(self) -> None:
