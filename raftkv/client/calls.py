@@ -23,8 +23,8 @@ from raftkv.client.values import (
 )
 from raftkv.errors import ConfigError
 from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb.encode_requests import plain_put
 from raftkv.pb.key_ranges import WHOLE_END, prefix_end
-from raftkv.pb.varint import varint
 
 Key = str | bytes
 """A key: bytes, or text that is encoded as UTF-8."""
@@ -36,9 +36,6 @@ Old = KeyValue | Value | None | EllipsisType
 """The argument `old` of `replace`: a result of `get`, a value, or `...` for any value. None never matches."""
 
 Sort = Literal["key", "version", "create_revision", "mod_revision", "value"]
-
-_KEY_AND_VALUE: Final = b"\x0a%b%b\x12%b%b"
-"""A PutRequest without options. Filling in this template is faster than creating a protobuf message."""
 
 _SORT_TARGETS: Final[dict[str, rpc_pb2.RangeRequest.SortTarget]] = {
     "key": rpc_pb2.RangeRequest.KEY,
@@ -168,8 +165,7 @@ def put(key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = Fa
     if lease or previous or not value:
         request = put_request(key, value, lease=lease, previous=previous).SerializeToString()
         return Operation(kinds.PUT, request, put_result)
-    request = _KEY_AND_VALUE % (varint(len(key)), key, varint(len(value)), value)
-    return Operation(kinds.PUT, request, _plain_put_result)
+    return Operation(kinds.PUT, plain_put(key, value), _plain_put_result)
 
 
 def get(key: Key, *, revision: int = 0, serializable: bool = False) -> Operation[KeyValue | None]:

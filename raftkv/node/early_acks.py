@@ -30,6 +30,7 @@ from typing import Final
 
 from raftkv.node.requests.proposals import batch_head
 from raftkv.pb import store_pb2
+from raftkv.pb.fast_parse import has_origin
 from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.state.machine import AppliedBatch, StateMachine
 from raftkv.state.machine.answers import Answer
@@ -39,8 +40,6 @@ from raftkv.state.machine.plain_puts import PutResponses, SessionPuts, plain_put
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.sessions import Session
 
-ORIGIN_TAG: Final = b"\x08"
-"""First byte of every serialized batch of commands that clients have sent."""
 BACKLOG_BYTES_MAX: Final = 1 << 20
 """A forecast is begun only if the entries that wait for the apply thread have at most this size in total, because the
 event loop must parse them all. A member that catches up can have many megabytes.
@@ -90,7 +89,7 @@ class EarlyAcks:
             self._unapplied_bytes += len(entry.data)
             if entry.data.startswith(self._ours):
                 has_ours = True
-            elif entry.kind is not EntryKind.COMMANDS or not entry.data.startswith(ORIGIN_TAG):
+            elif entry.kind is not EntryKind.COMMANDS or not has_origin(entry.data):
                 # The entry changes the membership or advances the replicated clock, so the state machine must apply it
                 # immediately.
                 is_urgent = True

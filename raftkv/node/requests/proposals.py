@@ -26,7 +26,6 @@ from raftkv.errors import LEADER_CHANGED, Outcome, Unavailable
 from raftkv.node.requests.admission import Admission
 from raftkv.node.requests.write_queue import Submission, WriteQueue
 from raftkv.pb import store_pb2
-from raftkv.pb.varint import rare_varint
 from raftkv.raft.types import NodeId, Proposal
 from raftkv.state.auth import NOBODY
 
@@ -45,8 +44,6 @@ command waits for the next tick, and not for the results of earlier batches.
 DUE_S = 0.25
 DUE_BYTES_PER_S = 50_000
 """A batch is overdue after `DUE_S`, plus the time to send it at this rate."""
-_NUMBERS = b"\x18%b\x20%b"
-"""The fields `sequence` and `settled_below` of a `CommandBatch`."""
 
 
 @dataclass
@@ -183,7 +180,8 @@ class Proposals:
             return None
         sequence = self._next_sequence
         self._next_sequence += 1
-        chunks[0] = self._head + _NUMBERS % (rare_varint(sequence), rare_varint(min(self._in_flight, default=sequence)))
+        numbers = store_pb2.CommandBatch(sequence=sequence, settled_below=min(self._in_flight, default=sequence))
+        chunks[0] = self._head + numbers.SerializeToString()
         if has_users:
             chunks[0] += store_pb2.CommandBatch(callers=_callers(submissions)).SerializeToString()
         batch = Batch(sequence, Proposal(b"".join(chunks)), submissions, count)

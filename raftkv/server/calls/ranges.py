@@ -12,7 +12,8 @@ from typing import Any, Final
 
 from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, ResourceExhausted
 from raftkv.node import Node
-from raftkv.pb import rpc_pb2, tags
+from raftkv.pb import rpc_pb2
+from raftkv.pb.fast_parse import begins_with_header
 from raftkv.server.calls.long_reads import Turn
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
@@ -90,7 +91,7 @@ class RangeReading:
     @property
     def has_header(self) -> bool:
         """Whether the last part of a range was read. A step can end there, so `is_long` can still be True."""
-        return bool(self._parts) and self._parts[-1].startswith(tags.HEADER)
+        return bool(self._parts) and begins_with_header(self._parts[-1])
 
     @property
     def is_long(self) -> bool:

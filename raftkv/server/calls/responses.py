@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, TypeVar
 
 from raftkv.errors import (
@@ -12,8 +12,8 @@ from raftkv.errors import (
 )
 from raftkv.net.listeners.call import Response
 from raftkv.node import Node
-from raftkv.pb import rpc_pb2, store_pb2, tags
-from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.encode_responses import header_field, put_responses
 from raftkv.server.calls.call_groups import Respond, Together
 from raftkv.server.calls.context import Context
 from raftkv.state.machine import StateMachine
@@ -37,19 +37,7 @@ def header_bytes(node: Node, revision: int) -> bytes:
     The appended header contains the revision again, because not every client merges fields that occur twice: protobufjs,
     which clients for Node.js use, takes the last one.
     """
-    before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
-    encoded = varint(revision)
-    return before[len(encoded)] + encoded + after
-
-
-@lru_cache(maxsize=4)
-def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
-    """Return the serialized header's bytes before and after the revision. The first result is a list, indexed by the
-    size of the encoded revision.
-    """
-    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + tags.HEADER_REVISION
-    after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
-    return [tags.field(tags.HEADER, ids, size + len(after)) for size in range(VARINT_BYTES_MAX + 1)], after
+    return header_field(node.cluster_id, node.raft.node_id, node.raft.term, revision)
 
 
 def answered(node: Node, response: Any) -> Any:
@@ -96,8 +84,7 @@ def submit_all(node: Node, commands: Together[bytes], respond: Respond) -> None:
 def serialized(node: Node, answers: Sequence[Any]) -> list[Any]:
     """Complete the headers of the state machine's responses, and serialize them. Errors stay as they are."""
     if isinstance(answers, PutResponses):
-        before, after = _header_around_revision(node.cluster_id, node.raft.node_id, node.raft.term)
-        return [before[len(revision)] + revision + after for revision in map(rare_varint, answers.revisions)]
+        return put_responses(node.cluster_id, node.raft.node_id, node.raft.term, answers.revisions)
     missing = header(node, 0)
 
     def complete(answer: Any) -> Response | RequestError:

@@ -26,8 +26,8 @@ from raftkv.errors import (
 )
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import parsed
-from raftkv.pb import store_pb2, tags
-from raftkv.pb.varint import varint
+from raftkv.pb import store_pb2
+from raftkv.pb.encode_responses import batch_response_head
 from raftkv.server.calls import dispatch
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import time_budget_s
@@ -158,7 +158,7 @@ class _Stream:
         try:
             response = await self._carry_out(request.batch, self._context_of(request))
             size = sum(map(len, response))
-            pieces = [answer.SerializeToString() + tags.NUMBERED_RESPONSE + varint(size), *response]
+            pieces = [answer.SerializeToString() + batch_response_head(size), *response]
             encoded = pieces if size >= LARGE_BYTES else b"".join(pieces)
         except RequestError as error:
             answer.failure.CopyFrom(wire.encode_error(error))

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
 from raftkv.errors import InvalidArgument, Outcome, RequestError, request_error
 from raftkv.node import Node
-from raftkv.pb import paths, rpc_pb2, store_pb2, tags
-from raftkv.pb.varint import varint
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.encode_requests import as_batch, command_bytes, command_head
+from raftkv.pb.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.server.calls.limits import Limits, txn_weight
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
@@ -130,15 +130,15 @@ class KvService:
         if self._limits.alarms():
             return None
         put = request.SerializeToString()
-        self._limits.check_size(len(tags.COMMAND_PUT + varint(len(put))) + len(put))
+        self._limits.check_size(command_bytes("put", len(put)))
         self._limits.check_room(self._node)
-        return _commands_head(len(put)) + put
+        return command_head("put", len(put)) + put
 
     def _unparsed_put(self, raw: bytes) -> bytes | None:
         """Convert a serialized put to a command, unless it has options or might be refused."""
         if not has_only_key_and_value(raw):
             return None
-        commands = _commands_head(len(raw)) + raw
+        commands = command_head("put", len(raw)) + raw
         return commands if self._limits.admits(len(commands), self._node) else None
 
     def _delete_of_one(self, request: rpc_pb2.DeleteRangeRequest) -> bytes | None:
@@ -149,7 +149,7 @@ class KvService:
         if is_compare_and_put(request) and _only_gets(request.failure, 1):
             # This txn is valid. Its general checks would take ten times as long as recognizing it.
             txn = request.SerializeToString()
-            commands = tags.nested_head(tags.BATCH_COMMANDS, tags.COMMAND_TXN, len(txn)) + txn
+            commands = command_head("txn", len(txn)) + txn
             if self._limits.admits(len(commands), self._node):
                 return commands
         if request.ByteSize() > GROUPED_TXN_BYTES_MAX:
@@ -215,7 +215,7 @@ class KvService:
         except DecodeError:
             raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
         self._limits.check(command, self._node)
-        return tags.field(tags.BATCH_COMMANDS, command.SerializeToString())
+        return as_batch(command.SerializeToString())
 
     async def _submit(self, commands: bytes, context: Context, *, operations: int = 1) -> Any:
         (answer,) = await self._node.submit(
@@ -227,12 +227,6 @@ class KvService:
             connection=context.address,
         )
         return answered(self._node, answer)
-
-
-@lru_cache(maxsize=4096)
-def _commands_head(put_bytes: int) -> bytes:
-    """Return the bytes that precede a PutRequest of this size in a BatchRequest."""
-    return tags.nested_head(tags.BATCH_COMMANDS, tags.COMMAND_PUT, put_bytes)
 
 
 def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:

@@ -24,7 +24,8 @@ from typing import Final
 
 from raftkv.errors import AUTH_REVISION_OLD, COMPACTED, Compacted, InvalidArgument, Unimplemented
 from raftkv.node import Node
-from raftkv.pb import paths, rpc_pb2, tags
+from raftkv.pb import paths, rpc_pb2
+from raftkv.pb.encode_responses import streamed_range
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import ServeMany
 from raftkv.server.calls.long_reads import LongReadLimit, let_writes_pass
@@ -87,14 +88,14 @@ class RangeStreamService:
             while reading.is_long:
                 if reading.size >= MESSAGE_BYTES_MIN and not reading.has_header:
                     await let_writes_pass(self._node, now() - began)
-                    yield _message(reading.take())
+                    yield streamed_range(reading.take())
                     began = now()
                 with self._turns.turn(STEP_S) as turn:
                     await turn.come()
                     await self._node.read_local(streamed.read_on, timeout_s=turn.left_s, weight=READ_WEIGHT)
         finally:
             reading.close(self._node)
-        yield _message(reading.take() + header_bytes(self._node, reading.revision))
+        yield streamed_range(reading.take() + header_bytes(self._node, reading.revision))
 
 
 class _StreamedRange:
@@ -131,8 +132,3 @@ def _check(request: rpc_pb2.RangeRequest) -> None:
         or request.max_create_revision
     ):
         raise Unimplemented(NO_REVISION_FILTERS)
-
-
-def _message(part: bytes) -> bytes:
-    """Return a serialized RangeStreamResponse that contains a part of a RangeResponse."""
-    return tags.field(tags.STREAMED_RANGE, part)

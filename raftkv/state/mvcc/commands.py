@@ -32,8 +32,8 @@ from raftkv.errors import (
     InvalidArgument,
     NotFound,
 )
-from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2, tags
-from raftkv.pb.varint import varint
+from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
+from raftkv.pb.encode_responses import previous_head
 from raftkv.state.mvcc.responses import (
     LARGE_BYTES,
     NO_RESULT,
@@ -164,7 +164,7 @@ def _delete_range(
     for packed in versions:
         if answers.is_spent or not answers.has_room(len(stored := store.value(packed))):
             break  # The previous values would make the response too large.
-        previous.add(tags.DELETE_PREVIOUS + varint(len(stored)))
+        previous.add(previous_head(len(stored)))
         previous.add(stored)
         if answers.is_break_due():
             yield
@@ -377,19 +377,19 @@ def _run_step(
         case rpc_pb2.PutRequest():
             put = _put_in_txn(store, step, wanted=results is not None)
             if results is not None:
-                results.add_result(tags.RESULT_PUT, put.SerializeToString())
+                results.add_result("put", put.SerializeToString())
             yield  # Allow a break here, because a put can take long if it copies a large value.
         case rpc_pb2.RangeRequest():
             if results is None or answers.is_spent:
                 return
             if not step.range_end:
-                results.add_result(tags.RESULT_RANGE, answers.read_key(store, step))
+                results.add_result("range", answers.read_key(store, step))
             else:
                 found = ResponseParts()
                 for piece in answers.read_range(store, step):
                     found.add(piece)
                     yield
-                results.add_result(tags.RESULT_RANGE, b"", found)
+                results.add_result("range", b"", found)
             if answers.is_break_due():
                 yield
         case rpc_pb2.DeleteRangeRequest():
@@ -397,14 +397,14 @@ def _run_step(
             if results is not None:
                 deletion = rpc_pb2.DeleteRangeResponse(deleted=deleted)
                 deletion.header.revision = store.read_revision
-                results.add_result(tags.RESULT_DELETE, deletion.SerializeToString(), previous)
+                results.add_result("delete_range", deletion.SerializeToString(), previous)
         case _Plan():
             inner = None if results is None else ResponseParts()
             yield from _run(store, step, inner, work, answers)
             if results is not None:
                 nested = rpc_pb2.TxnResponse(succeeded=step.succeeded)
                 nested.header.SetInParent()  # As in etcd, the header of a nested TxnResponse is present, but empty.
-                results.add_result(tags.RESULT_TXN, nested.SerializeToString(), inner)
+                results.add_result("txn", nested.SerializeToString(), inner)
         case None:
             if results is not None:
                 results.add(NO_RESULT)

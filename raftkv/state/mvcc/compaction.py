@@ -28,6 +28,7 @@ from itertools import chain
 from typing import Final
 from zlib import crc32
 
+from raftkv.pb.stored_values import user_key_of
 from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, WALK_WEIGHT, Round
 from raftkv.state.mvcc.compaction_scan import extent_from, plan_scan, scan_some
 from raftkv.state.mvcc.environment import DATA_FILE
@@ -39,7 +40,6 @@ from raftkv.state.mvcc.schema import (
     SUB_MAX,
     TOMBSTONE,
     VERSION_COUNT,
-    user_key_of,
 )
 from raftkv.state.mvcc.store import Store
 

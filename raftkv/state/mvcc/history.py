@@ -11,15 +11,13 @@ from typing import NamedTuple
 from zlib import crc32
 
 from raftkv.errors import CorruptionError
-from raftkv.pb import tags
-from raftkv.pb.varint import varint
+from raftkv.pb.stored_values import begins_with_key, kind_of_change, user_key_of
 from raftkv.state.mvcc.bulk_deletions import BulkDeletion
-from raftkv.state.mvcc.schema import REVISION, REVISION_BYTES, SUB_MAX, VERSION_CHECKSUM, user_key_of
+from raftkv.state.mvcc.schema import REVISION, REVISION_BYTES, SUB_MAX, VERSION_CHECKSUM
 from raftkv.state.mvcc.store import Store
 
 _unpack_revision = REVISION.unpack
 _unpack_checksum = VERSION_CHECKSUM.unpack
-(_CREATE_REVISION_TAG,) = tags.KV_CREATE_REVISION
 
 
 class Change(NamedTuple):
@@ -232,13 +230,10 @@ def _spans(store: Store, revision: int, bulk: list[BulkDeletion], records: int) 
 def _change(store: Store, revision_key: bytes, stored: bytes, previous: bool, known_from: int) -> Change:
     revision: int = _unpack_revision(revision_key)[0]
     key = _checked_key(store, revision_key, stored)
-    # In a stored KeyValue message, the key is followed by a create revision for a put, but not for a deletion.
-    behind_key = 1 + len(varint(len(key))) + len(key)
-    is_put = stored[behind_key] == _CREATE_REVISION_TAG
+    is_put, is_new = kind_of_change(stored, key, revision)
     before = None
     # If a put has created its key, its event has no previous value. As in etcd, the event also has no previous value if
     # the same txn has deleted the key before.
-    is_new = is_put and stored.startswith(varint(revision), behind_key + 1)
     if previous and not is_new and revision >= known_from:
         packed = store.version_at(key, revision - 1)
         before = None if packed is None else store.value(packed)
@@ -249,7 +244,7 @@ def _checked_key(store: Store, revision_key: bytes, stored: bytes) -> bytes:
     """Return the user key of a stored value. Raises CorruptionError if the value does not match its checksum in the
     index.
     """
-    if stored[:1] == tags.KV_KEY:
+    if begins_with_key(stored):
         key = user_key_of(stored)
         index, place = store.place_of(key)
         if index.cursor.set_range_dup(place, revision_key):

@@ -6,8 +6,9 @@ import random
 from collections.abc import Callable
 from typing import Final
 
+from raftkv.pb.stored_values import user_key_of
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, REVISION_BYTES, VERSION, user_key_of
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, REVISION_BYTES, VERSION
 from raftkv.state.mvcc.store import Store
 
 SAMPLES: Final = 200

@@ -21,7 +21,8 @@ from zlib import crc32
 
 import lmdb
 
-from raftkv.state.mvcc.schema import LONG_INDEX_SALT, LONG_ORDER_SALT, REVISION_BYTES, user_key_of
+from raftkv.pb.stored_values import user_key_of
+from raftkv.state.mvcc.schema import LONG_INDEX_SALT, LONG_ORDER_SALT, REVISION_BYTES
 
 DIGEST_BYTES: Final = 32
 PIECE_BYTES: Final = 511 - DIGEST_BYTES

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from raftkv.pb import rpc_pb2, tags
+from raftkv.pb import rpc_pb2
+from raftkv.pb.encode_responses import result_head
 from raftkv.state.mvcc.commands import check_range, succeeds
 from raftkv.state.mvcc.reading import pinned, read_range_slices
 from raftkv.state.mvcc.responses import PART_BYTES
@@ -59,7 +60,7 @@ def _answers(
             if one.range_end:
                 yield b""
         parts.append(b"".join(pieces))
-        done.append(tags.nested_head(tags.TXN_RESULTS, tags.RESULT_RANGE, sum(map(len, parts))))
+        done.append(result_head("range", sum(map(len, parts))))
         done_bytes += size
         if len(parts) > 1 or done_bytes >= PART_BYTES or len(done) >= slice_keys:
             yield b"".join(done)

@@ -5,14 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.pb import tags
+from raftkv.pb import rpc_pb2
+from raftkv.pb.encode_responses import result_head
 
 LARGE_BYTES: Final = 1 << 20
 """A response of at least this size is returned as a `LargeResponse`, not as a protobuf message."""
 PART_BYTES: Final = 256 * 1024
 """Small parts of a response are joined into larger ones of at least this size, in bytes."""
 
-NO_RESULT: Final = tags.field(tags.TXN_RESULTS, b"")
+NO_RESULT: Final = rpc_pb2.TxnResponse(responses=[rpc_pb2.ResponseOp()]).SerializeToString()
 """An empty ResponseOp in encoded form, as the result of a txn operation that does nothing."""
 
 
@@ -49,9 +50,9 @@ class ResponseParts:
         if self._small_bytes >= PART_BYTES:
             self._join()
 
-    def add_result(self, tag: bytes, start: bytes, rest: ResponseParts | None = None) -> None:
-        """Append a txn operation's serialized result, `start` and then `rest`, as the field `tag` of a ResponseOp."""
-        self.add(tags.nested_head(tags.TXN_RESULTS, tag, len(start) + (rest.size if rest else 0)) + start)
+    def add_result(self, operation: str, start: bytes, rest: ResponseParts | None = None) -> None:
+        """Append a txn operation's serialized result, `start` and then `rest`, as a ResponseOp."""
+        self.add(result_head(operation, len(start) + (rest.size if rest else 0)) + start)
         for part in rest.all() if rest else ():
             self.add(part)
 

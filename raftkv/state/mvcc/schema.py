@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Sequence
-from functools import lru_cache
 from pathlib import Path
 
 from raftkv.errors import CorruptionError
-from raftkv.pb import tags
-from raftkv.pb.varint import rare_varint, varint
+from raftkv.pb.mvcc_pb2 import KeyValue
 
 KEY_BYTES_MAX = 511
 """Maximum size of a key in LMDB (file format 0.9). `long_keys` handles longer keys."""
@@ -67,38 +64,12 @@ LONG_INDEX_SALT, LONG_ORDER_SALT, LONG_LEASE_KEYS_SALT = 4, 5, 6
 SET_HASH_MASK = 2**64 - 1
 _SEAL = struct.Struct(">I")
 
-_KEY_VALUE = b"\x0a%b%b\x10%b\x18%b\x20%b%b%b"
-"""The fields `key`, `create_revision`, `mod_revision`, `version` and `value` of a KeyValue."""
-
 
 def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
-    """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated.
-
-    The result is the same as protobuf's, which is slower.
-    """
-    value_head = _value_head(len(value))
-    encoded = _KEY_VALUE % (
-        varint(len(key)),
-        key,
-        rare_varint(create),
-        rare_varint(mod),
-        varint(version),
-        value_head,
-        value,
-    )
-    return encoded + tags.KV_LEASE + varint(lease % 2**64) if lease else encoded
-
-
-@lru_cache(maxsize=4096)
-def _value_head(size: int) -> bytes:
-    return tags.KV_VALUE + varint(size) if size else b""
-
-
-def encode_tombstones(keys: Sequence[bytes], mod: int) -> list[bytes]:
-    """Encode the tombstones of keys that are deleted at revision `mod`. A tombstone is a KeyValue with these two fields."""
-    heads = {size: tags.KV_KEY + varint(size) for size in set(map(len, keys))}
-    end = tags.KV_MOD_REVISION + varint(mod)
-    return [heads[len(key)] + key + end for key in keys]
+    """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated."""
+    return KeyValue(
+        key=key, create_revision=create, mod_revision=mod, version=version, value=value, lease=lease
+    ).SerializeToString()
 
 
 def seal(key: bytes, value: bytes) -> bytes:
@@ -112,18 +83,3 @@ def unseal(key: bytes, stored: bytes, place: Path) -> bytes:
     if seal(key, value) != stored:
         raise CorruptionError(f"{place}: the record {key!r} is damaged")
     return value
-
-
-def user_key_of(stored: bytes) -> bytes:
-    """Return the user key of a stored KeyValue, which is always its first field, without parsing the rest."""
-    assert stored[0] == 0x0A, f"a stored value starts with {stored[0]:#x}, not with its key"
-    length = stored[1]
-    if length < 0x80:
-        return stored[2 : 2 + length]
-    length &= 0x7F
-    at = 2
-    while stored[at] & 0x80:
-        length |= (stored[at] & 0x7F) << (7 * (at - 1))
-        at += 1
-    length |= stored[at] << (7 * (at - 1))
-    return stored[at + 1 : at + 1 + length]

@@ -19,6 +19,7 @@ import lmdb
 
 from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
 from raftkv.pb.mvcc_pb2 import KeyValue
+from raftkv.pb.stored_values import encode_tombstones
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
 from raftkv.state.mvcc.compaction_round import OBSOLETE, Round
 from raftkv.state.mvcc.creation_order import CreationOrders
@@ -42,7 +43,6 @@ from raftkv.state.mvcc.schema import (
     VERSION,
     VERSION_CHECKSUM,
     encode_key_value,
-    encode_tombstones,
     seal,
     unseal,
 )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from raftkv.pb import rpc_pb2, tags
-from raftkv.pb.varint import varint
+from raftkv.pb import rpc_pb2
+from raftkv.pb.encode_responses import event_field
 from raftkv.state.mvcc.history import Change
 from raftkv.state.mvcc.responses import LARGE_BYTES, PART_BYTES
 
@@ -16,15 +16,10 @@ PROGRESS_ID = -1
 """Watch ID of the response to a progress request, which applies to all watches of the stream."""
 REFUSED_ID = -1
 
-_TYPE_DELETE = b"\x08\x01"  # Event.type
-
 
 def event_of(change: Change, *, previous: bool) -> bytes:
     """Return one encoded `WatchResponse.events` field. With `previous`, it includes any previous value."""
-    parts = [b"" if change.is_put else _TYPE_DELETE, tags.EVENT_KV, varint(len(change.stored)), change.stored]
-    if previous and change.previous is not None:
-        parts += (tags.EVENT_PREVIOUS, varint(len(change.previous)), change.previous)
-    return tags.field(tags.WATCH_EVENTS, b"".join(parts))
+    return event_field(change.stored, change.previous if previous else None, is_put=change.is_put)
 
 
 def created(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:

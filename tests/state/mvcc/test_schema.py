@@ -1,11 +1,12 @@
-"""Records that are encoded by hand have the same bytes as those that protobuf encodes."""
+"""Stored values and tombstones are serialized KeyValues."""
 
 from __future__ import annotations
 
 import pytest
 
 from raftkv.pb import mvcc_pb2
-from raftkv.state.mvcc.schema import encode_key_value, encode_tombstones
+from raftkv.pb.stored_values import encode_tombstones
+from raftkv.state.mvcc.schema import encode_key_value
 
 NUMBERS = [1, 127, 128, 16_383, 16_384, 2**21, 2**35 + 5, 2**63 - 1]
 

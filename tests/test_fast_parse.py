@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.pb.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.pb.rpc_pb2 import PutRequest, RangeRequest
-from raftkv.server.calls.fast_parse import LocalKey, has_only_key_and_value, plain_key
 
 KEYS = [b"k", b"\x38\x01", b"k\x38\x01", b"x" * 125, b"x" * 126, b"x" * 127, b"x" * 128]
 

@@ -1,0 +1,72 @@
+"""Encodes responses by hand, so that stored values are neither parsed nor copied again, and puts need no message objects.
+
+Protobuf merges concatenated messages, so a response can be assembled from such parts. A *head* consists of the tags and
+lengths before a value, which the caller appends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from raftkv.pb import mvcc_pb2, rpc_pb2, tags
+from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
+
+_RESULTS: Final = {
+    "range": tags.RESULT_RANGE,
+    "put": tags.RESULT_PUT,
+    "delete_range": tags.RESULT_DELETE,
+    "txn": tags.RESULT_TXN,
+}
+_TYPE_DELETE: Final = mvcc_pb2.Event(type=mvcc_pb2.Event.DELETE).SerializeToString()
+
+
+def header_field(cluster_id: int, member_id: int, term: int, revision: int) -> bytes:
+    """Return the field `header` of any response."""
+    before, after = _header_around_revision(cluster_id, member_id, term)
+    encoded = varint(revision)
+    return before[len(encoded)] + encoded + after
+
+
+def put_responses(cluster_id: int, member_id: int, term: int, revisions: Iterable[int]) -> list[bytes]:
+    before, after = _header_around_revision(cluster_id, member_id, term)
+    return [before[len(revision)] + revision + after for revision in map(rare_varint, revisions)]
+
+
+@lru_cache(maxsize=4)
+def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple[list[bytes], bytes]:
+    """Return the serialized header's bytes before and after the revision. The first result is a list, indexed by the
+    size of the encoded revision.
+    """
+    ids = rpc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id).SerializeToString() + tags.HEADER_REVISION
+    after = rpc_pb2.ResponseHeader(raft_term=term).SerializeToString()
+    return [tags.field(tags.HEADER, ids, size + len(after)) for size in range(VARINT_BYTES_MAX + 1)], after
+
+
+def previous_head(size: int) -> bytes:
+    """Return the head of a KeyValue in `DeleteRangeResponse.prev_kvs`."""
+    return tags.DELETE_PREVIOUS + varint(size)
+
+
+def result_head(operation: str, size: int) -> bytes:
+    """Return the head of an operation's response in a TxnResponse."""
+    return tags.nested_head(tags.TXN_RESULTS, _RESULTS[operation], size)
+
+
+def batch_response_head(size: int) -> bytes:
+    """Return the head of the BatchResponse in a NumberedResponse."""
+    return tags.NUMBERED_RESPONSE + varint(size)
+
+
+def streamed_range(part: bytes) -> bytes:
+    """Return a RangeStreamResponse that contains a part of a RangeResponse."""
+    return tags.field(tags.STREAMED_RANGE, part)
+
+
+def event_field(stored: bytes, previous: bytes | None, *, is_put: bool) -> bytes:
+    """Return one element of `WatchResponse.events`, from serialized KeyValues."""
+    parts = [b"" if is_put else _TYPE_DELETE, tags.EVENT_KV, varint(len(stored)), stored]
+    if previous is not None:
+        parts += (tags.EVENT_PREVIOUS, varint(len(previous)), previous)
+    return tags.field(tags.WATCH_EVENTS, b"".join(parts))
