@@ -105,9 +105,18 @@ def _with_header(answer: bytes | RequestError, header: bytes) -> Response | Requ
     return [answer, header] if len(answer) >= LARGE_BYTES else answer + header
 
 
-def read_all(node: Node, read: Callable[[StateMachine, T], bytes], reads: Together[T], respond: Respond) -> None:
+def read_all(
+    node: Node,
+    read: Callable[[StateMachine, T], bytes],
+    reads: Together[T],
+    respond: Respond,
+    *,
+    is_short: bool = False,
+) -> None:
     """Answer several read requests with one linearizable read. `read` answers one request."""
-    read_bytes(node, lambda machine, requests: read_each(requests, partial(read, machine)), reads, respond)
+    read_bytes(
+        node, lambda machine, requests: read_each(requests, partial(read, machine)), reads, respond, is_short=is_short
+    )
 
 
 def read_bytes(

@@ -22,6 +22,7 @@ from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes
 from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import answered, header_bytes, read_all, read_bytes, submit_all
+from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_compare_and_put, is_readonly, is_serializable
 
@@ -167,7 +168,9 @@ class KvService:
         if isinstance(txns.requests[0], bytes):
             submit_all(self._node, txns, respond)
         else:
-            read_all(self._node, lambda machine, request: machine.read_txn(request, txns.caller), txns, respond)
+            is_short = len(txns.requests) * GROUPED_READS_MAX <= SHORT_GETS_MAX
+            read = partial(StateMachine.read_txn, caller=txns.caller)
+            read_all(self._node, read, txns, respond, is_short=is_short)
 
     async def delete_range(self, request: rpc_pb2.DeleteRangeRequest, context: Context) -> Any:
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)

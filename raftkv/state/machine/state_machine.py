@@ -41,7 +41,7 @@ from raftkv.state.mvcc.history import ChangeReader, ChangeSlice
 from raftkv.state.mvcc.history_share import prepare_history_share
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
-from raftkv.state.mvcc.read_txns import read_txn_slices
+from raftkv.state.mvcc.read_txns import read_short_txn, read_txn_slices
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.steps import Steps, result_of
@@ -446,17 +446,21 @@ class StateMachine:
         return _guarded(pieces)
 
     def read_txn(self, request: rpc_pb2.TxnRequest, caller: Caller = NOBODY) -> bytes:
-        """Return the serialized response to a txn with only ranges, with only the revision in its header.
+        """Return the serialized response to a txn that only gets a few keys, with only the revision in its header.
 
         Raises:
             Compacted, FutureRevision, InvalidArgument, ResourceExhausted: see `read_txn_slices`.
         """
-        return b"".join(self.txn_slices(request, caller))
+        self._judge.check_txn(caller, request)
+        with lmdb_errors("read"):
+            answer = read_short_txn(self._store, request)
+        self.has_read_large = len(answer) >= LARGE_ANSWER_BYTES
+        return answer
 
     def txn_slices(
         self, request: rpc_pb2.TxnRequest, caller: Caller = NOBODY, slice_keys: int = SLICE_KEYS
     ) -> Iterator[bytes]:
-        """Like `read_txn`, but yield the response in pieces, as `range_slices` does. The iterator raises the errors."""
+        """Like `read_txn` for any ranges, but in pieces, as `range_slices` does. The iterator raises the errors."""
         assert commands.is_readonly(request), "a txn that writes must go through the log"
         self._judge.check_txn(caller, request)
         return _guarded(read_txn_slices(self._store, request, slice_keys=slice_keys))
