@@ -1,19 +1,15 @@
-"""Plain puts that are applied together have the same results as puts that are applied one by one."""
+"""Which batches consist of plain puts. `test_short_ways` checks how they are applied."""
 
 from __future__ import annotations
 
-import random
-from contextlib import closing
-
 import pytest
 
-from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.pb.varint import varint
 from raftkv.state.machine.plain_puts import MANY_COMMANDS, PutResponses, plain_puts
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
-from tests.state.machine.support import apply, delete, open_machine, put, txn
+from tests.state.machine.support import delete, put, txn
 
 MANY = MANY_COMMANDS
 
@@ -74,41 +70,3 @@ def test_put_responses_behave_like_a_list_of_responses():
     assert (responses, responses[1:], responses[-1]) == (expected, expected[1:], expected[-1])
     assert responses != expected[:2]
     assert responses != PutResponses(range(8, 11))
-
-
-def random_batch(rng, sessions, sequences):
-    """Return puts that are alike, as a client sends them, with a few exceptions."""
-    session, lease, odd = rng.choice([0, *sessions]), rng.choice([0, 0, 1]), rng.choice([0, 0, 0.1])
-    commands = []
-    for _ in range(rng.choice([1, MANY, 2 * MANY, 5 * MANY])):
-        value = b"" if rng.random() < odd else rng.randbytes(rng.choice([1, 200]))
-        command = put(b"%d" % rng.randrange(20), value, lease=rng.choice([0, 1, 2]) if rng.random() < odd else lease)
-        if owner := rng.choice([0, 99, *sessions]) if rng.random() < odd else session:
-            sequence = max(0, next(sequences) - (rng.randrange(30) if rng.random() < odd else 0))
-            numbered(command, owner, sequence, max(0, sequence - rng.randrange(-1, 60)) if rng.random() < 0.2 else 0)
-        commands.append(command)
-    return commands
-
-
-def comparable(answers):
-    return [repr(answer) if isinstance(answer, RequestError) else answer for answer in answers]
-
-
-@pytest.mark.parametrize("seed", range(20))
-def test_plain_puts_have_the_same_results_and_state_as_in_a_batch_with_other_commands(tmp_path, seed):
-    rng, sequences, applied_together = random.Random(seed), iter(range(1, 10_000)), 0
-    setup = [store_pb2.Command(open_session={})] * 2 + [store_pb2.Command(lease_grant={"ID": 1, "TTL": 60})]
-    with closing(open_machine(tmp_path / "a")) as together, closing(open_machine(tmp_path / "b")) as singly:
-        sessions = [answer.session for answer in apply(together, *setup)[:2]]
-        apply(singly, *setup)
-
-        for _ in range(60):
-            commands = random_batch(rng, sessions, sequences)
-            answers = apply(together, *commands)
-            applied_together += isinstance(answers, PutResponses)
-
-            assert comparable(answers) == comparable(apply(singly, *commands, delete(b"missing"))[:-1])
-            assert all(together.records.sessions.find(one) == singly.records.sessions.find(one) for one in sessions)
-
-        assert together.hash_kv() == singly.hash_kv()
-    assert 10 < applied_together < 60

@@ -1,0 +1,97 @@
+"""The same log gives the same responses and the same state with all short ways, and with none."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing
+
+import pytest
+
+from raftkv.errors import RequestError
+from raftkv.node.early_acks import PutForecast
+from raftkv.pb import rpc_pb2 as rpc
+from raftkv.pb import store_pb2
+from raftkv.state.machine import application
+from raftkv.state.machine.plain_puts import MANY_COMMANDS as MANY
+from raftkv.state.machine.plain_puts import PutResponses
+from raftkv.state.mvcc import commands as mvcc_commands
+from raftkv.state.mvcc import reading
+from tests.state.machine.support import US, apply, batch, delete, open_machine, put
+from tests.state.machine.test_plain_puts import numbered
+
+
+def without_short_ways(patch):
+    patch.setattr(application, "plain_puts", lambda *_: None)
+    patch.setattr(application, "is_plain", lambda _: False)
+    patch.setattr(mvcc_commands, "is_compare_and_put", lambda _: False)
+    patch.setattr(mvcc_commands, "_is_one_number", lambda _: False)
+    patch.setattr(mvcc_commands, "reads_previous", lambda _: True)
+    patch.setattr(reading, "_is_plain_get", lambda _: False)
+
+
+def random_batch(rng, sessions, sequences):
+    """Return puts that are alike, as a client sends them, with a few exceptions."""
+    session, lease, odd = rng.choice([0, *sessions]), rng.choice([0, 0, 1]), rng.choice([0, 0, 0.1])
+    commands = []
+    for _ in range(rng.choice([1, MANY, 2 * MANY, 5 * MANY])):
+        value = b"" if rng.random() < odd else rng.randbytes(rng.choice([1, 200]))
+        command = put(b"%d" % rng.randrange(20), value, lease=rng.choice([0, 1, 2]) if rng.random() < odd else lease)
+        if owner := rng.choice([0, 99, *sessions]) if rng.random() < odd else session:
+            sequence = max(0, next(sequences) - (rng.randrange(30) if rng.random() < odd else 0))
+            numbered(command, owner, sequence, max(0, sequence - rng.randrange(-1, 60)) if rng.random() < 0.2 else 0)
+        commands.append(command)
+    return commands
+
+
+def comparable(answers):
+    return [repr(answer) if isinstance(answer, RequestError) else answer for answer in answers]
+
+
+def random_key(rng):
+    return b"%d" % rng.randrange(25)
+
+
+def random_txn(rng, success):
+    target, field = rng.choice(
+        [("VERSION", "version"), ("CREATE", "create_revision"), ("MOD", "mod_revision"), ("LEASE", "lease")]
+    )
+    compare = {"key": random_key(rng), "target": target, "result": rng.randrange(4), field: rng.choice([0, 1, 5, 200])}
+    return rpc.TxnRequest(compare=[compare], success=success, failure=[{"request_range": {"key": random_key(rng)}}])
+
+
+def other_commands(rng):
+    puts = [
+        {"request_put": {"key": b"%d" % key, "lease": rng.choice([0, 0, 1, 2])}} for key in rng.sample(range(25), 3)
+    ]
+    return [delete(random_key(rng)), *(store_pb2.Command(txn=random_txn(rng, some)) for some in (puts[:1], puts))]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
+    rng, sequences, applied_together, predicted = random.Random(seed), iter(range(1, 10_000)), 0, 0
+    setup = [store_pb2.Command(open_session={})] * 2 + [store_pb2.Command(lease_grant={"ID": 1, "TTL": 60})]
+    with closing(open_machine(tmp_path / "a")) as short, closing(open_machine(tmp_path / "b")) as general:
+        sessions = [answer.session for answer in apply(short, *setup)[:2]]
+        apply(general, *setup)
+
+        for index in range(2, 82):
+            entry = batch(index, *random_batch(rng, sessions, sequences), *(() if index % 4 else other_commands(rng)))
+            key = random_key(rng)
+            read = random_txn(rng, [{"request_range": {"key": key, "revision": rng.choice([0, short.revision])}}])
+            early = PutForecast(short.records, short.revision, wanted=US, leases=short.known_leases).responses([entry])
+            (applied,) = short.apply([entry], wanted=US)
+            with monkeypatch.context() as patch:
+                without_short_ways(patch)
+                (expected,) = general.apply([entry], wanted=US)
+                found = [general.range_bytes(rpc.RangeRequest(key=key)), b"".join(general.txn_slices(read))]
+
+            assert all(comparable(one.answers) == comparable(expected.answers) for one in (applied, *early))
+            assert rpc.RangeResponse.FromString(short.gets([key])[0]) == rpc.RangeResponse.FromString(found[0])
+            assert rpc.TxnResponse.FromString(short.read_txn(read)) == rpc.TxnResponse.FromString(found[1])
+            assert all(short.records.sessions.find(one) == general.records.sessions.find(one) for one in sessions)
+            applied_together += isinstance(applied.answers, PutResponses)
+            predicted += len(early)
+
+        assert short.hash_kv() == general.hash_kv()
+    assert 10 < applied_together < 60
+    assert predicted > 10
