@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -211,3 +212,11 @@ def test_only_roles_py_assigns_term_vote_or_role() -> None:
                     changed = (target.value.id, target.attr)
                     assert changed not in {("state", "term"), ("state", "vote")}, f"{path.name} sets {changed}"
                     assert target.attr not in {"role", "_role"}, f"{path.name} sets the role"
+
+
+def test_protobuf_is_encoded_by_hand_only_in_pb_and_for_peers() -> None:
+    by_hand = re.compile(r"raftkv\.pb\.(tags|varint)|raftkv\.pb import .*\b(tags|varint)\b|<< 3 \|")
+
+    found = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if by_hand.search(path.read_text())}
+
+    assert {name for name in found if not name.startswith("pb/")} <= {"wire.py", "transport/packed.py"}

@@ -5,12 +5,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from raftkv.errors import Outcome
-from raftkv.pb import paths, rpc_pb2, store_pb2, tags
-from raftkv.pb.varint import rare_varint, varint
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.encode_requests import command_head, sequence_field, settled_below_field
 
 T = TypeVar("T")
 
@@ -21,7 +20,7 @@ class Kind:
 
     Attributes:
         name: name of the field for the request in `store.Command`, and of the field for the response in `store.Answer`.
-        tag: protobuf tag of the field in `store.Command`; 0 if the operation cannot be part of a batch.
+        is_batched: whether the operation can be part of a batch.
         path: path of the unary RPC with the same effect; empty if there is none.
         parse: function that parses the response of the RPC.
         reads: whether the operation changes no data, so that the client may send it several times.
@@ -30,7 +29,7 @@ class Kind:
     """
 
     name: str
-    tag: int = 0
+    is_batched: bool = False
     path: str
     parse: Callable[[bytes], Any]
     reads: bool = False
@@ -38,18 +37,18 @@ class Kind:
     otherwise: Kind | None = None
 
 
-PUT: Final = Kind(name="put", tag=1 << 3 | 2, path=paths.PUT, parse=rpc_pb2.PutResponse.FromString)
+PUT: Final = Kind(name="put", is_batched=True, path=paths.PUT, parse=rpc_pb2.PutResponse.FromString)
 DELETE: Final = Kind(
-    name="delete_range", tag=2 << 3 | 2, path=paths.DELETE_RANGE, parse=rpc_pb2.DeleteRangeResponse.FromString
+    name="delete_range", is_batched=True, path=paths.DELETE_RANGE, parse=rpc_pb2.DeleteRangeResponse.FromString
 )
-TXN: Final = Kind(name="txn", tag=3 << 3 | 2, path=paths.TXN, parse=rpc_pb2.TxnResponse.FromString)
+TXN: Final = Kind(name="txn", is_batched=True, path=paths.TXN, parse=rpc_pb2.TxnResponse.FromString)
 # The server writes every transaction of a batch to the Raft log. A transaction that only reads needs no log entry, so
 # the client sends it as a separate call.
 TXN_READ: Final = Kind(name="txn", path=paths.TXN, parse=rpc_pb2.TxnResponse.FromString, reads=True)
-RANGE: Final = Kind(name="range", tag=6 << 3 | 2, path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
+RANGE: Final = Kind(name="range", is_batched=True, path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
 # These two exist only in batches, and only if `Engine.has_compound_commands`.
-INCREMENT: Final = Kind(name="increment", tag=12 << 3 | 2, path="", parse=store_pb2.IncrementResponse.FromString)
-LEASE_TXN: Final = Kind(name="lease_txn", tag=15 << 3 | 2, path="", parse=store_pb2.LeaseTxnResponse.FromString)
+INCREMENT: Final = Kind(name="increment", is_batched=True, path="", parse=store_pb2.IncrementResponse.FromString)
+LEASE_TXN: Final = Kind(name="lease_txn", is_batched=True, path="", parse=store_pb2.LeaseTxnResponse.FromString)
 LONG_RANGE: Final = Kind(
     name="long_range",
     path=paths.RANGE_STREAM,
@@ -196,7 +195,7 @@ class Operation(Generic[T]):
         self.kind = kind
         self.request = request
         self.convert = convert
-        self.alone = alone or not kind.tag
+        self.alone = alone or not kind.is_batched
         self.deadline = 0.0
         self.waiter: Waiter
         self.session: Numbering | None = None
@@ -239,21 +238,14 @@ def batch_request(operations: Iterable[Operation[Any]]) -> bytes:
         request, session = operation.request, operation.session
         numbering = b""
         if session is not None:
-            numbering = session.tag + tags.COMMAND_SEQUENCE + rare_varint(operation.sequence)
+            numbering = session.tag + sequence_field(operation.sequence)
             if session is not last:
-                numbering += tags.COMMAND_SETTLED_BELOW + rare_varint(session.settled_below)
+                numbering += settled_below_field(session.settled_below)
                 last = session
-        parts += (_command_head(operation.kind.tag, len(request), len(numbering)), request, numbering)
+        parts += (command_head(operation.kind.name, len(request), len(numbering)), request, numbering)
     return b"".join(parts)
-
-
-@lru_cache(maxsize=4096)
-def _command_head(tag: int, request_bytes: int, numbering_bytes: int) -> bytes:
-    """Return the tags and lengths that precede the request of a command in a batch."""
-    head = bytes((tag,)) + varint(request_bytes)
-    return tags.field(tags.BATCH_COMMANDS, head, request_bytes + numbering_bytes)
 
 
 def session_field(session_id: int) -> bytes:
     """Return the encoded field `session`."""
-    return tags.COMMAND_SESSION + varint(session_id)
+    return store_pb2.Command(session=session_id).SerializeToString()

@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import Final
 
 from raftkv.pb import store_pb2, tags
-from raftkv.pb.varint import varint
+from raftkv.pb.varint import rare_varint, varint
 
 _KEY_AND_VALUE: Final = tags.REQUEST_KEY + b"%b%b" + tags.PUT_VALUE + b"%b%b"
 
@@ -38,3 +38,11 @@ def command_bytes(operation: str, request_bytes: int) -> int:
 
 def _request_head(operation: str, request_bytes: int) -> bytes:
     return tags.tag_of(store_pb2.Command, operation) + varint(request_bytes)
+
+
+def sequence_field(sequence: int) -> bytes:
+    return tags.COMMAND_SEQUENCE + rare_varint(sequence)
+
+
+def settled_below_field(sequence: int) -> bytes:
+    return tags.COMMAND_SETTLED_BELOW + rare_varint(sequence)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import lru_cache
+from itertools import chain
 from typing import Final
 
 from raftkv.pb import mvcc_pb2, rpc_pb2, tags
@@ -19,6 +20,15 @@ _RESULTS: Final = {
     "delete_range": tags.RESULT_DELETE,
     "txn": tags.RESULT_TXN,
 }
+_PUT_HEADS: Final = [
+    tags.nested_head(tags.BATCH_ANSWERS, tags.ANSWER["put"], 3 + size)
+    + tags.field(tags.HEADER, tags.HEADER_REVISION, size)
+    for size in range(VARINT_BYTES_MAX + 1)
+]
+"""The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision.
+The 3 bytes are the tag and the length of the header, and the tag of the revision.
+"""
+_COUNT_ONE: Final = tags.RANGE_COUNT + varint(1)
 _TYPE_DELETE: Final = mvcc_pb2.Event(type=mvcc_pb2.Event.DELETE).SerializeToString()
 
 
@@ -70,3 +80,37 @@ def event_field(stored: bytes, previous: bytes | None, *, is_put: bool) -> bytes
     if previous is not None:
         parts += (tags.EVENT_PREVIOUS, varint(len(previous)), previous)
     return tags.field(tags.WATCH_EVENTS, b"".join(parts))
+
+
+def put_answers(revisions: Iterable[int]) -> bytes:
+    """Return the answers to plain puts in a BatchResponse."""
+    return b"".join([_PUT_HEADS[len(revision)] + revision for revision in map(rare_varint, revisions)])
+
+
+def answer_head(operation: str, size: int) -> bytes:
+    """Return the head of an operation's response in a BatchResponse."""
+    return tags.nested_head(tags.BATCH_ANSWERS, tags.ANSWER[operation], size)
+
+
+def range_of_one(header: bytes, stored: bytes) -> bytes:
+    """Return a RangeResponse from its field `header` and one KeyValue."""
+    return b"".join((header, tags.RANGE_KVS, varint(len(stored)), stored, _COUNT_ONE))
+
+
+class _FieldHeads(dict[int, bytes]):
+    """Cache of the encoded tag and length at the start of a `kvs` field, by the length of the field."""
+
+    def __missing__(self, length: int) -> bytes:
+        head = tags.RANGE_KVS + varint(length)
+        if length < _KEPT_HEADS:
+            self[length] = head
+        return head
+
+
+_KEPT_HEADS: Final = 4096
+_head_of = _FieldHeads().__getitem__
+
+
+def kvs_fields(values: list[bytes]) -> bytes:
+    """Encode stored keys and values, which are serialized KeyValues, as `kvs` fields of a range response."""
+    return b"".join(chain.from_iterable(zip(map(_head_of, map(len, values)), values, strict=True)))

@@ -11,15 +11,15 @@ import asyncio
 import secrets
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from functools import cache, partial
-from typing import Any, Final
+from typing import Any
 
 from raftkv import wire
 from raftkv.errors import STOPPED, InvalidArgument, Outcome, RequestError, Unavailable
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
-from raftkv.pb import paths, rpc_pb2, store_pb2, tags
-from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.encode_responses import answer_head, put_answers
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
@@ -43,14 +43,6 @@ JOB_GETS_MAX = 256
 """Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
-_PUT_HEADS: Final = [
-    tags.nested_head(tags.BATCH_ANSWERS, tags.ANSWER["put"], 3 + size)
-    + tags.field(tags.HEADER, tags.HEADER_REVISION, size)
-    for size in range(VARINT_BYTES_MAX + 1)
-]
-"""The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision.
-The 3 bytes are the tag and the length of the header, and the tag of the revision.
-"""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
@@ -324,19 +316,14 @@ def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]
     concatenated messages.
     """
     if isinstance(answers, PutResponses):
-        revisions = map(rare_varint, answers.revisions)
-        return [header_bytes(node, 0), b"".join([_PUT_HEADS[len(revision)] + revision for revision in revisions])]
+        return [header_bytes(node, 0), put_answers(answers.revisions)]
     pieces: list[bytes] = []
     response = store_pb2.BatchResponse(header=header(node, 0))
     for command, answer in zip(request.commands, answers, strict=True):
         if isinstance(answer, LargeResponse) or (isinstance(answer, bytes) and len(answer) >= LARGE_BYTES):
             parts = [answer] if isinstance(answer, bytes) else answer.parts
-            tag = tags.ANSWER[command.WhichOneof("operation")]
-            pieces += [
-                response.SerializeToString(),
-                tags.nested_head(tags.BATCH_ANSWERS, tag, sum(map(len, parts))),
-                *parts,
-            ]
+            head = answer_head(command.WhichOneof("operation"), sum(map(len, parts)))
+            pieces += [response.SerializeToString(), head, *parts]
             response = store_pb2.BatchResponse()
             continue
         slot = response.answers.add()

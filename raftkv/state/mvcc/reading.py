@@ -13,14 +13,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from heapq import merge
-from itertools import chain, islice
+from itertools import islice
 from operator import itemgetter
 from typing import Any, Final
 
 from raftkv.errors import COMPACTED, Compacted
-from raftkv.pb import mvcc_pb2, rpc_pb2, tags
-from raftkv.pb.varint import varint
+from raftkv.pb import mvcc_pb2, rpc_pb2
+from raftkv.pb.encode_responses import kvs_fields, range_of_one
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.selection import SLICE_KEYS, Found, Looked, Slice, select_slice, select_slices
@@ -32,9 +33,6 @@ VALUES_MERGED: Final = 10
 """Number of keys per slice of a response that is sorted by value. Comparing two large values can take 0.1 ms."""
 COUNTED_KEYS: Final = 500
 """Number of keys per slice, if the keys are only counted."""
-
-_MORE = tags.RANGE_MORE + varint(1)
-_COUNT_ONE = tags.RANGE_COUNT + varint(1)
 
 _unpack_version = VERSION.unpack
 _rank_of = itemgetter(0)
@@ -122,13 +120,14 @@ def _get(store: Store, request: RangeRequest) -> bytes:
 
 def _found(store: Store, packed: bytes | None, present: int) -> bytes:
     if packed is None:
-        return _header(present)
-    stored = store.value(packed)
-    return b"".join((_header(present), tags.RANGE_KVS, varint(len(stored)), stored, _COUNT_ONE))
+        return _summary(present)
+    return range_of_one(_summary(present), store.value(packed))
 
 
-def _header(revision: int) -> bytes:
-    return tags.field(tags.HEADER, tags.HEADER_REVISION + varint(revision))
+@lru_cache(maxsize=16)
+def _summary(revision: int, count: int = 0, *, more: bool = False) -> bytes:
+    """Return a serialized RangeResponse without its keys."""
+    return rpc_pb2.RangeResponse(header={"revision": revision}, more=more, count=count).SerializeToString()
 
 
 # --- many keys --------------------------------------------------------------------------------------------------------
@@ -194,8 +193,7 @@ def _plain_pieces(
         else:
             yield b""
         start = border if next_start is None and border != end else next_start
-    more = _MORE if 0 < limit < count and not request.count_only else b""
-    yield _header(present) + more + (tags.RANGE_COUNT + varint(count) if count else b"")
+    yield _summary(present, count, more=0 < limit < count and not request.count_only)
 
 
 def _range_pieces(
@@ -235,8 +233,7 @@ def _range_pieces(
         at_once = VALUES_MERGED if request.sort_target == RangeRequest.VALUE else slice_keys
         while part := list(islice(everything, at_once)):
             yield from _found_pieces(store, part, keys_only=request.keys_only)
-    more = _MORE if limit and matched > limit else b""
-    yield _header(present) + more + (tags.RANGE_COUNT + varint(count) if count else b"")
+    yield _summary(present, count, more=bool(limit) and matched > limit)
 
 
 def _is_search_by_creation(request: RangeRequest) -> bool:
@@ -270,11 +267,7 @@ def _created_pieces(
         versions = list(filter(None, map(store.latest, keys)))
         assert len(versions) == len(keys), f"one of {keys!r} is gone, and still cached from {start!r} to {end!r}"
         yield from _value_pieces(store, keys, versions, keys_only=request.keys_only)
-    yield (
-        _header(present)
-        + (_MORE if matched > request.limit else b"")
-        + (tags.RANGE_COUNT + varint(total) if total else b"")
-    )
+    yield _summary(present, total, more=matched > request.limit)
 
 
 def _remembered(store: Store, start: bytes, end: bytes, slices: Iterator[Slice]) -> Iterator[Slice]:
@@ -298,34 +291,17 @@ def _value_pieces(store: Store, keys: list[bytes], versions: list[bytes], *, key
     if keys_only:
         at_once = max(1, SLICE_BYTES // max(map(len, keys), default=1))
         for start in range(0, len(keys) or 1, at_once):
-            yield _fields(list(map(_without_value, keys[start : start + at_once], versions[start : start + at_once])))
+            yield kvs_fields(
+                list(map(_without_value, keys[start : start + at_once], versions[start : start + at_once]))
+            )
         return
     while True:
         with store.environment.reading(len(versions)):
             values = store.values(versions, SLICE_BYTES)
-        yield _fields(values)
+        yield kvs_fields(values)
         if len(values) == len(versions):
             return
         versions = versions[len(values) :]
-
-
-class _FieldHeads(dict[int, bytes]):
-    """Cache of the encoded tag and length at the start of a `kvs` field, by the length of the field."""
-
-    def __missing__(self, length: int) -> bytes:
-        head = tags.RANGE_KVS + varint(length)
-        if length < _KEPT_HEADS:
-            self[length] = head
-        return head
-
-
-_KEPT_HEADS: Final = 4096
-_head_of = _FieldHeads().__getitem__
-
-
-def _fields(values: list[bytes]) -> bytes:
-    """Encode stored keys and values, which are serialized KeyValues, as `kvs` fields of a range response."""
-    return b"".join(chain.from_iterable(zip(map(_head_of, map(len, values)), values, strict=True)))
 
 
 def _without_value(key: bytes, packed: bytes) -> bytes:
