@@ -318,6 +318,7 @@ def idle_queue(path: Path, **options: Any) -> Iterator[tuple[ApplyQueue, StateMa
         (Command(txn={"compare": [{"key": b"a"}], "success": [{"request_put": {"key": b"a"}}]}), True),
         (Command(lease_renew={"ID": 1}), True),
         (delete(b"a"), True),
+        (Command(increment={"key": b"a"}), True),
         (delete(b"a", b"b"), False),
         (put(b"a", b"", ignore_value=True), False),
         (Command(lease_revoke={"ID": 1}), False),

@@ -56,6 +56,9 @@ def _weight(operation: Any, kind: str | None, has_users: bool) -> int:
             return _LONG if deletion.range_end else VALUE_WEIGHT if deletion.prev_kv else 1
         case "request_range":
             return _LONG if operation.request_range.range_end else VALUE_WEIGHT
+        case "increment":
+            has_lease = operation.increment.lease or operation.increment.lease_if_new
+            return _LONG if has_users and has_lease else VALUE_WEIGHT
         case "lease_grant":
             return 1
         case "lease_renew":
