@@ -2,7 +2,8 @@
 
     committed ──── the leader measures ────► stored by the member ──── the member reports ────► applied
 
-Each part is the age of the oldest committed entry that has not passed it, by the clock of one host.
+Each part is the age of the oldest committed entry that has not passed it, by the clock of one host. Both begin at
+the commit, so the longer one counts.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ class Lags:
 
     def _total_s(self, node: NodeId, match_index: int) -> float:
         storing_s = max(0.0, self._age_after(match_index) - self.round_trips_s.get(node, 0.0))
-        return storing_s + self._peers_applying_s.get(node, 0.0)
+        return max(storing_s, self._peers_applying_s.get(node, 0.0))
 
     def _age_after(self, index: int) -> float:
         """Return for how long the entry after `index` has been committed, at least."""

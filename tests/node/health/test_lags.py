@@ -46,6 +46,14 @@ def test_the_reported_wait_of_a_member_counts_until_it_connects_again():
     assert lags.measured()[2].seconds == 0
 
 
+def test_waits_that_overlap_count_once():
+    lags = lags_without_n3(29)
+
+    lags.handle(PeerLoad(3, 0, 0, applying_s=29))
+
+    assert lags.measured()[3].seconds == 29
+
+
 def test_the_age_of_entries_from_before_the_start_is_unknown():
     group = cluster(3).elect(1).isolate(3).propose(1, "x").settle()
 
