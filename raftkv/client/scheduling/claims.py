@@ -32,9 +32,9 @@ T = TypeVar("T")
 
 FOR_EVER_S: Final = 1e6
 SHORT_PAUSES_S: Final = range(1, 9)
-"""During these pauses, a job keeps its place, so that workers of release 55c204a can make its next attempt."""
+"""During these pauses, a job keeps its place, so that workers of release 0.3 can make its next attempt."""
 KEPT_ATTEMPTS: Final = 3
-"""After an orderly stop, a job has at least this many attempts left for a worker of release 55c204a."""
+"""After an orderly stop, a job has at least this many attempts left for a worker of release 0.3."""
 ERROR_CHARACTERS_MAX: Final = 500
 TRACEBACK_CHARACTERS_MAX: Final = 4000
 LARGE_VALUE_BYTES: Final = 1_000_000

@@ -12,7 +12,7 @@
 A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `TIME-RANDOM` is also the ID of its job,
 and `TIME=ID` contains an ID of the user's choice.
 
-Release 55c204a uses only `jobs/`, `taken/` and `failed/`, and its workers can run beside today's. A job without a delay
+Release 0.3 uses only `jobs/`, `taken/` and `failed/`, and its workers can run beside today's. A job without a delay
 and with the default attempts therefore stays in these keys, and changes them as that release does. An old worker leaves
 the notes and the ID of its job behind, so these count only while their job exists.
 """
