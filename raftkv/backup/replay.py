@@ -149,7 +149,8 @@ def restored(archive: Archive, span: Span, target: Target, state: Path, progress
             continue
         try:
             replay = Replay(machine, span.timeline, segment=base.segment, complete_at=base.stamp.begin)
-            replay.follow(archive, span.segment_count, target, progress)
+            with _naming_later_base(span, target):
+                replay.follow(archive, span.segment_count, target, progress)
             if machine.revision < target.revision or machine.applied_index < target.index:
                 raise BackupError(f"timeline {span.number} ends at revision {machine.revision}")
             yield replay
@@ -159,3 +160,14 @@ def restored(archive: Archive, span: Span, target: Target, state: Path, progress
         return
     reasons = "; ".join([*damage, *span.damage][:3]) or "it begins later"
     raise BackupError(f"timeline {span.number} has no base for this restore, so no revision can be reached: {reasons}")
+
+
+@contextmanager
+def _naming_later_base(span: Span, target: Target) -> Iterator[None]:
+    """Add the nearest state after the target to an error about the log."""
+    try:
+        yield
+    except Damage as error:
+        if (later := next((base for base in span.bases if not target.allows(base.stamp)), None)) is not None:
+            error.args = (f"{error}. After the damage, a snapshot has revision {later.stamp.revision}",)
+        raise

@@ -60,6 +60,22 @@ def test_a_restore_fences_old_clients_by_default(
         assert machine.clock.next_deadline_ms - machine.clock.clock_ms >= 599_000
 
 
+def test_a_restore_into_a_hole_of_the_log_names_the_next_snapshot(copy, tmp_path):
+    archive = Archive(Directory(copy), [KEY])
+    span = archive.span(1)
+    later = copy_of(span.bases[0])
+    later.number, later.segment = 2, span.segment_count + 1
+    later.stamp.CopyFrom(span.stamp)
+    archive.place.prepare()
+    archive.write(base_name(1, 2), later)
+    for number in range(2, span.segment_count):
+        archive.place.delete(segment_name(1, number))
+
+    result = backup("restore", copy, "--revision", "10", "--data-dir", tmp_path / "new")
+
+    assert "a snapshot has revision 25" in result.err
+
+
 @pytest.mark.parametrize("is_missing", [False, True], ids=["damaged", "missing"])
 @pytest.mark.parametrize("name", OBJECTS)
 def test_verify_finds_every_object_and_a_restore_is_whole_or_names_it(
