@@ -14,13 +14,6 @@ class NodeRequest(_message.Message):
 
 class NodeReport(_message.Message):
     __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "outvoted", "pacing", "lags", "backups")
-    class LagsEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: int
-        value: float
-        def __init__(self, key: _Optional[int] = ..., value: _Optional[float] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -87,9 +80,17 @@ class NodeReport(_message.Message):
     held: str
     outvoted: _containers.RepeatedScalarFieldContainer[int]
     pacing: Pacing
-    lags: _containers.ScalarMap[int, float]
+    lags: _containers.RepeatedCompositeFieldContainer[Lag]
     backups: _containers.RepeatedCompositeFieldContainer[_backup_pb2.Status]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Mapping[int, float]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
+
+class Lag(_message.Message):
+    __slots__ = ("member", "seconds")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    member: int
+    seconds: float
+    def __init__(self, member: _Optional[int] = ..., seconds: _Optional[float] = ...) -> None: ...
 
 class Pacing(_message.Message):
     __slots__ = ("backlog", "is_left_behind", "slowed", "is_refusing", "applying")

@@ -193,7 +193,7 @@ def assembled(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Clus
     leading = by_node[leader].report if leader in by_node else None
     behind = _entries_behind(leading, newest, by_node)
     snapshots = {one.member for one in leading.followers if one.state == "snapshot"} if leading else set()
-    lags_s = dict(leading.lags) if leading else {}
+    lags_s = {one.member: one.seconds for one in leading.lags} if leading else {}
     membership = Membership(frozenset(newest.voters), frozenset(newest.outgoing_voters))
     members = tuple(
         Member(

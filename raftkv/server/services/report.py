@@ -120,7 +120,7 @@ class ReportService:
             last_term=raft.term_at(raft.last_index) or 0,
             last_index=raft.last_index,
             followers=self._followers(),
-            lags={one: lag.seconds for one, lag in node.load.lags.measured().items() if lag.seconds is not None},
+            lags=self._lags(),
             severity=node.health.severity.name.lower(),
             reasons=node.health.reasons,
             alarms=[one.message() for one in self._machine.records.alarms],
@@ -165,6 +165,11 @@ class ReportService:
             yield report_pb2.Follower(
                 member=member, match_index=known.match_index, state=known.state.value, is_active=known.recent_active
             )
+
+    def _lags(self) -> Iterator[report_pb2.Lag]:
+        for member, lag in self._node.load.lags.measured().items():
+            if lag.seconds is not None:
+                yield report_pb2.Lag(member=member, seconds=lag.seconds)
 
     def _links(self) -> Iterator[report_pb2.Link]:
         measured, pings_s = self._transport.measured(), self._node.load.lags.round_trips_s

@@ -7,7 +7,7 @@ from rich.console import Console
 
 from raftkv.cli.diagnosis.top_view import Screen
 from raftkv.diagnosis.doctor.summary import examine, summary
-from raftkv.pb.report_pb2 import NodeReport
+from raftkv.pb.report_pb2 import Lag, NodeReport
 from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, mentions
 
 
@@ -21,7 +21,7 @@ from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, mentions
 )
 def test_the_doctor_and_top_name_the_cause_of_a_lag(own, cause):
     reports, screen, console = healthy(), Screen(), Console(width=300, record=True)
-    reports["n1"].lags.update({1: 0, 2: 0, 3: 35})
+    reports["n1"].lags.add(member=3, seconds=35)
     reports["n3"].MergeFrom(NodeReport(**own))
 
     screen.add(cluster_of(reports))
@@ -35,7 +35,7 @@ def test_the_doctor_and_top_name_the_cause_of_a_lag(own, cause):
 
 def test_two_followers_with_a_backlog_leave_a_quorum_but_no_redundancy():
     reports = healthy()
-    reports["n1"].lags.update({1: 0, 2: 5, 3: 5})
+    reports["n1"].lags.extend(Lag(member=node, seconds=5) for node in (2, 3))
 
     found = summary(cluster_of(reports))
 
