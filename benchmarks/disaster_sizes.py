@@ -14,7 +14,7 @@ import raftkv
 from benchmarks.disaster_faults import TIMEOUTS
 from benchmarks.disaster_s3 import Proxy, new_archive
 from raftkv.backup import health
-from raftkv.backup.archive import Archive, Span, in_parallel, no_progress, segment_name
+from raftkv.backup.archive import PACK_SEGMENTS, Archive, Span, in_parallel, no_progress, segment_name
 from raftkv.backup.board import Board, Contact, Options
 from raftkv.backup.envelope import wrap
 from raftkv.backup.merging import Merger
@@ -87,7 +87,7 @@ class _Counted(Directory):
 
 
 def day(options: argparse.Namespace) -> dict[str, Any]:
-    """Adds a generated day to a real archive, and merges it. The single segments remain, as before the next base."""
+    """Adds a generated day to a real archive, and merges it. In a directory, the single segments remain."""
     with LocalCluster.temporary(nodes=1, proxy=False) as cluster, SecondSite(cluster) as site:
         cluster.up()
         site.start_backup()
@@ -98,7 +98,7 @@ def day(options: argparse.Namespace) -> dict[str, Any]:
         board = Board(span=span, base=span.bases[-1], contact=Contact(span.timeline.id, "", span.stamp, 0))
         Merger(archive, board, Options()).step()
         if options.proxy:
-            archive = _uploaded(Path(site.archive), options.proxy)
+            archive = _uploaded(Path(site.archive), span, options.proxy)
 
         def requests() -> int:
             return options.proxy.fates.total() if options.proxy else place.requests
@@ -120,11 +120,11 @@ def day(options: argparse.Namespace) -> dict[str, Any]:
         }
 
 
-def _uploaded(root: Path, proxy: Proxy) -> Archive:
-    """Copy an archive into the bucket. No request fails meanwhile, because the pauses would add up to an hour."""
+def _uploaded(root: Path, span: Span, proxy: Proxy) -> Archive:
+    """Copy an archive into the bucket, without the merged segments, as after the next base. No request fails meanwhile."""
     archive = Archive.at(new_archive(proxy))
-    names = [str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()]
-    print(f"uploading {len(names):,} objects, which takes some minutes", file=sys.stderr)
+    merged = {segment_name(span.number, number) for number in range(span.segment_count - PACK_SEGMENTS)}
+    names = sorted({str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()} - merged)
     share, proxy.failing_share = proxy.failing_share, 0.0
     assert all(in_parallel(lambda name: archive.place.put(name, (root / name).read_bytes()), names))
     proxy.failing_share = share
