@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -73,15 +74,28 @@ class Process:
     def kill(self) -> None:
         """Its objects are released, because an open view would keep the state open. See `VirtualLoop.kill`."""
         self.is_alive = False
+        while self._tasks:  # A `finally` block can start another task.
+            if not (task := self._tasks.pop(0)).done():
+                self.run(_unwind, task)
         for job in self._jobs:
             job.cancel()
-        for task in self._tasks:
-            if not task.done():
-                task._log_destroy_pending = False  # type: ignore[attr-defined]
-                task.get_coro().close()  # type: ignore[union-attr]
         for handle in self.postponed:
             handle.cancel()
         self._tasks, self._jobs, self.postponed = [], [], []
+
+
+class _Killed(BaseException):
+    """Ends the tasks of a killed process."""
+
+
+def _unwind(task: asyncio.Task[Any]) -> None:
+    """End a task at once. Closing its coroutine would fail if a `finally` block awaits something."""
+    task._log_destroy_pending = False
+    try:
+        while True:
+            task.get_coro().throw(_Killed())
+    except (_Killed, StopIteration) as end:
+        traceback.clear_frames(end.__traceback__)
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
