@@ -2,9 +2,8 @@
 
 Jobs come through one queue and run in order, so a read sees every entry that was queued before it. LMDB's write
 transaction stays open between commits, and only this thread begins and ends it. While the thread is idle, the event
-loop may use the state: it does short work itself, which is faster than two thread switches. Reads and entries are short
-if they name a few single keys (`short_entries`). The loop never commits, but a page that is not in memory blocks it until
-it is read from disk. It therefore applies no entries for a while after any thread has had to wait for a page.
+loop may use the state: it answers reads of single keys and, if there are watches, applies single puts, which is faster
+than two thread switches. A page that is not in memory then blocks the event loop until it is read from disk.
 
 `ApplyQueue` contains the steps, and `Applier` runs them on the thread. The simulator uses `ApplyQueue` without a
 thread.
@@ -13,7 +12,6 @@ thread.
 from __future__ import annotations
 
 import queue
-import resource
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -48,8 +46,6 @@ PART_BYTES = 64 << 10
 LOOP_ENTRIES_MAX = 8
 LOOP_BYTES_MAX = 8 << 10
 """The event loop applies waiting entries itself only if they are within this size and `LOOP_ENTRIES_MAX`."""
-UNCACHED_S = 10.0
-"""Time after a page was read from disk during which only the thread applies entries."""
 UPKEEP_COUNTED_MAX_S = 1.0
 """Limit of the time for commits and compaction in one `Applied` event. A stall says little about the speed."""
 
@@ -63,7 +59,7 @@ class ApplyQueue:
 
     `post` is called on both the apply thread and the event loop. The queue needs no bound: the Raft core limits the
     entries in memory, and reads are limited by the requests that clients have in progress. `clock` measures
-    how long entries take to apply, for `raftkv.node.pacing`. `page_faults` counts the waits for pages from disk.
+    how long entries take to apply, for `raftkv.node.pacing`.
     """
 
     def __init__(
@@ -73,11 +69,7 @@ class ApplyQueue:
         *,
         wanted: tuple[NodeId, int],
         clock: Callable[[], float] = lambda: 0.0,
-        page_faults: Callable[[], int] = lambda: 0,
     ) -> None:
-        self._page_faults = page_faults
-        self._faults_count = page_faults()
-        self._cached_at = 0.0
         self._has_failed = False
         """Whether work on the event loop has failed. The state might contain half an entry, and must not be committed."""
         self._machine = machine
@@ -117,10 +109,8 @@ class ApplyQueue:
         self._held += entries
         for entry in entries:
             self._held_bytes += entry.size
-        if len(self._held) > HELD_MAX or self._held_bytes > PART_BYTES:
+        if len(self._held) > HELD_MAX or self._held_bytes > PART_BYTES or not can_defer:
             self._wake()
-        elif not can_defer:
-            self._apply_held()
         elif self._is_observed:
             # First send the responses that are already known, and apply the entries afterwards.
             self._post(ApplierIdle(self._apply_held))
@@ -164,21 +154,16 @@ class ApplyQueue:
         return True
 
     def _apply_few(self) -> bool:
-        """Apply `_held` if that takes little time. Returns whether all committed entries are applied now."""
+        """Apply `_held` if it has only a few plain puts. Returns whether all committed entries are applied now."""
         held = self._held
         is_few = len(held) <= LOOP_ENTRIES_MAX and self._held_bytes <= LOOP_BYTES_MAX
-        if held and is_few and self._machine.is_ready_for(held) and self._is_cached():
+        if held and is_few and self._early_acks.has_acked(held[-1].index):
+            if held[0].index != self._machine.applied_index + 1:
+                return False
             self._early_acks.state_changed()
             for _ in self._steps_of(self._take_held()):
                 pass
         return not self._held and self.given_index == self._machine.applied_index
-
-    def _is_cached(self) -> bool:
-        """Whether the pages that are in use seem to be in memory."""
-        now, count = self._clock(), self._page_faults()
-        if count != self._faults_count:
-            self._faults_count, self._cached_at = count, now + UNCACHED_S
-        return now >= self._cached_at
 
     def call(
         self,
@@ -395,15 +380,11 @@ def _result_of(job: Callable[[StateMachine], Any], machine: StateMachine) -> Any
         return error
 
 
-def _major_faults() -> int:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_majflt
-
-
 class Applier(ApplyQueue):
     """Runs the jobs of an `ApplyQueue` on a separate thread."""
 
     def __init__(self, machine: StateMachine, post: Callable[[Event], None], *, wanted: tuple[NodeId, int]) -> None:
-        super().__init__(machine, post, wanted=wanted, clock=time.monotonic, page_faults=_major_faults)
+        super().__init__(machine, post, wanted=wanted, clock=time.monotonic)
         self._thread = threading.Thread(target=self._run, name="raftkv-apply", daemon=True)
 
     def start(self) -> None:

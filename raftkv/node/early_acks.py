@@ -132,6 +132,10 @@ class EarlyAcks:
         machine = self._machine
         return PutForecast(machine.records, machine.revision, wanted=self._wanted, leases=machine.known_leases)
 
+    def has_acked(self, index: int) -> bool:
+        """Whether the results of all entries up to this index are known, either applied or predicted."""
+        return self._acked_index >= index
+
     def borrow(self) -> bool:
         """Try to lock the state for a short use on the event loop. If this succeeds, `give_back` must follow."""
         return self._state_lock.acquire(blocking=False)

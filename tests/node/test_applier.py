@@ -14,7 +14,7 @@ import pytest
 from raftkv.errors import CorruptionError, InvalidArgument, RequestError
 from raftkv.lab.cluster.process import wait_until
 from raftkv.node import Applier, early_acks
-from raftkv.node.applier import LOOP_BYTES_MAX, PART_BYTES, UNCACHED_S, ApplyQueue
+from raftkv.node.applier import LOOP_BYTES_MAX, PART_BYTES, ApplyQueue
 from raftkv.node.early_acks import PutForecast
 from raftkv.node.events import (
     AnsweredEarly,
@@ -27,7 +27,6 @@ from raftkv.node.events import (
     Installed,
     JobDone,
 )
-from raftkv.pb.store_pb2 import Command
 from raftkv.raft import Entry, EntryKind, Membership
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import commands, selection
@@ -36,11 +35,6 @@ from tests.state.machine.support import CLUSTER, US, Clock, batch, compact, dele
 from tests.support import WAIT_S
 
 T = TypeVar("T")
-
-
-@pytest.fixture(autouse=True)
-def no_page_faults(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftkv.node.applier._major_faults", lambda: 0)
 
 
 class Bench:
@@ -298,68 +292,6 @@ def test_an_idle_node_applies_a_watched_put_on_the_loop(bench: Bench) -> None:
     assert ran_on == [threading.get_ident()]
 
 
-@contextmanager
-def idle_queue(path: Path, **options: Any) -> Iterator[tuple[ApplyQueue, StateMachine, list[Event]]]:
-    """A queue whose thread waits until the block ends, so that only the event loop can apply entries."""
-    machine, events = open_machine(path, clock=Clock()), list[Event]()
-    applier = ApplyQueue(machine, events.append, wanted=US, **options)
-    get(machine, b"key")
-    applier.pause()
-    yield applier, machine, events
-    applier.resume()
-    applier.finish()
-    while applier.work(wait_s=0):
-        pass
-
-
-@pytest.mark.parametrize(
-    ("command", "is_short"),
-    [
-        (Command(txn={"compare": [{"key": b"a"}], "success": [{"request_put": {"key": b"a"}}]}), True),
-        (Command(lease_renew={"ID": 1}), True),
-        (delete(b"a"), True),
-        (Command(increment={"key": b"a"}), True),
-        (delete(b"a", b"b"), False),
-        (put(b"a", b"", ignore_value=True), False),
-        (Command(lease_revoke={"ID": 1}), False),
-        (Command(txn={"compare": [{"key": b"a", "range_end": b"b"}]}), False),
-        (Command(txn={"failure": [{"request_range": {"key": b"a", "range_end": b"b"}}]}), False),
-        (Command(txn={"success": [{"request_range": {"key": b"a"}}] * 5}), False),
-        (Command(txn={"success": [{"request_txn": {}}]}), False),
-    ],
-)
-def test_the_loop_applies_only_entries_with_a_few_single_keys(tmp_path: Path, command: Command, is_short: bool) -> None:
-    with idle_queue(tmp_path) as (applier, machine, _):
-        applier.apply([batch(1, command)])
-
-        assert (machine.applied_index, applier.backlog) == ((1, 0) if is_short else (0, 1))
-
-
-def test_the_loop_applies_no_entry_for_a_while_after_a_page_was_read_from_disk(tmp_path: Path) -> None:
-    clock, faults = Clock(), iter([0, 1, 1])
-    with idle_queue(tmp_path, clock=clock, page_faults=lambda: next(faults)) as (applier, machine, _):
-        applier.apply([batch(1, delete(b"a"))])
-        assert machine.applied_index == 0
-        applier.resume()
-        applier.work()
-        applier.pause()
-
-        clock.now_s += UNCACHED_S
-        applier.apply([batch(2, delete(b"a"))])
-
-        assert machine.applied_index == 2
-
-
-def test_nothing_is_committed_after_a_failure_on_the_loop(tmp_path: Path) -> None:
-    with idle_queue(tmp_path) as (applier, machine, events):
-        applier.apply([batch(1, delete(b"a"))])
-
-        applier.call(lambda _: 1 / 0, lambda _: None, is_short=True)
-
-    assert (type(events[-1]), machine.applied_index, machine.durable_index) == (Failed, 1, 0)
-    machine.close()
-
-
 def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: Path) -> None:
     """Otherwise, a new watch gets the event of this put only after another write."""
     machine = open_machine(tmp_path)
@@ -535,4 +467,22 @@ def test_a_snapshot_waits_until_a_large_deletion_is_written(tmp_path: Path) -> N
     other, prepared = [one.result for one in events if isinstance(one, JobDone)]
     assert other == "another job"
     prepared.close()
+    machine.close()
+
+
+def test_nothing_is_committed_after_a_failure_on_the_loop(tmp_path):
+    machine, events = open_machine(tmp_path, clock=Clock()), []
+    applier = ApplyQueue(machine, events.append, wanted=US)
+    applier.apply([batch(1, delete(b"a"))])
+    applier.work()
+    applier.pause()
+
+    applier.call(lambda _: 1 / 0, lambda _: None, is_short=True)
+    assert isinstance(events[-1], Failed)
+    applier.resume()
+    applier.finish()
+    while applier.work(wait_s=0):
+        pass
+
+    assert (machine.applied_index, machine.durable_index) == (1, 0)
     machine.close()

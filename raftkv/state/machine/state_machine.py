@@ -31,9 +31,8 @@ from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
-from raftkv.state.machine.short_entries import short_weight
 from raftkv.state.machine.short_reads import Get, read_gets
-from raftkv.state.machine.unflushed import OPERATION_BYTES_MAX, Unflushed
+from raftkv.state.machine.unflushed import Unflushed
 from raftkv.state.mvcc import commands, compaction
 from raftkv.state.mvcc.environment import DATA_FILE, Reader, Use
 from raftkv.state.mvcc.hashing import StateHash, hash_committed, hash_now, resolve_hash_revision
@@ -275,7 +274,7 @@ class StateMachine:
 
     @property
     def is_ready(self) -> bool:
-        """Whether another thread may read a few keys now, while the state machine's thread waits.
+        """Whether another thread may read a few keys and apply a few puts now, while the state machine's thread waits.
 
         Only the owning thread may begin or abort the LMDB transaction, so one must be open already, and the changes
         must certainly fit into the map.
@@ -283,14 +282,6 @@ class StateMachine:
         store = self._store
         is_whole = store.is_open and not store.deferred_deletions
         return is_whole and self._unflushed.changed_bytes_max < self._room_bytes
-
-    def is_ready_for(self, entries: Sequence[Entry]) -> bool:
-        """Whether another thread may also apply these entries while `is_ready`: they are next, short, and fit the map."""
-        if entries[0].index != self.applied_index + 1 or self.commit_due():
-            return False
-        weight = short_weight(entries, has_users=self.records.users.is_on)
-        spare_bytes = self._room_bytes - self._unflushed.changed_bytes_max
-        return weight is not None and weight * OPERATION_BYTES_MAX < spare_bytes
 
     # --- apply --------------------------------------------------------------------------------------------------------
 
