@@ -101,7 +101,7 @@ def stuck_candidate_never_rejoins(plant: Planter) -> None:
     plant(roles, "refuse_stale_leader", nothing)
 
 
-@bug(23, seed=23)
+@bug(23, seed=70)
 def no_check_quorum(plant: Planter) -> None:
     plant(Replication, "quorum_silent_ticks", lambda self, state: 0)
 

@@ -22,7 +22,7 @@ def all_leaders_have_the_same_mark(plant: Planter) -> None:
     plant(server, "mark_data", lambda _: lineage.mark_data(1))
 
 
-@bug(63, tier=3, seed=107, is_rare=True)
+@bug(63, tier=3, seed=111, is_rare=True)
 def histories_are_not_compared(plant: Planter) -> None:
     plant(LineageGuard, "conflict", lambda *_: "")
     plant(follower, "_check_committed", nothing)

@@ -15,7 +15,7 @@ def deadline_does_not_allow_for_the_leaders_lead(plant: Planter) -> None:
     plant(commands, "_deadline_ms", lambda clock_ms, ttl_s: clock_ms + ttl_s * 1000)
 
 
-@bug(0, seed=2, tier=2)
+@bug(0, seed=8, tier=2)
 def new_leader_counts_the_time_before_it_led(plant: Planter) -> None:
     """It measured that time with its own clock, but the former leader has already put the same time into the log."""
     original = LeaderClock.passed

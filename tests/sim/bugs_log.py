@@ -100,7 +100,7 @@ def committed_entries_are_truncated(plant: Planter) -> None:
     plant(Log, "first_new", lambda self, entries: 0)
 
 
-@bug(8, seed=1)
+@bug(8, seed=0)
 def conflict_hint_loops(plant: Planter) -> None:
     def refused(self: Progress, prev_index: int, agree_index: int) -> bool:
         if self.state is not ProgressState.SNAPSHOT:
@@ -142,7 +142,7 @@ def leader_counts_itself_before_its_disk(plant: Planter) -> None:
     )
 
 
-@bug(10, seed=76)
+@bug(10, seed=172)
 def save_from_before_a_truncation_proves_the_new_log(plant: Planter) -> None:
     plant(Saves, "truncated_from", nothing)
     original = Log.saved_to

@@ -29,12 +29,12 @@ from tests.sim.planting import Planter, bug, nothing
 # Reads
 
 
-@bug(26, seed=8)
+@bug(26, seed=16)
 def read_before_the_first_commit_of_the_term(plant: Planter) -> None:
     plant(Leader, "_add_read", lambda self, state, read: self._reads.add(read, state.log.commit_index))
 
 
-@bug(27, seed=117)
+@bug(27, seed=1)
 def older_heartbeats_confirm_a_read(plant: Planter) -> None:
     original = Leader._confirm_reads
     plant(reads, "ROUNDS_IN_FLIGHT_MAX", 2)  # With only one, older and newer heartbeats are rarely in transit together.
@@ -87,7 +87,7 @@ def read_request_confirms_itself_before_the_first_commit(plant: Planter) -> None
     plant(Leader, "_confirms_itself", confirms)
 
 
-@bug(30)
+@bug(30, seed=1)
 def read_does_not_wait_for_apply(plant: Planter) -> None:
     def take_ready(self: Reads, applied_index: int) -> list[Any]:
         ready = [read for _, reads in self.confirmed for read in reads]
@@ -121,7 +121,7 @@ def change_before_a_commit_in_the_term(plant: Planter) -> None:
     plant(Leader, "propose_membership", _propose_without(check_term=False))
 
 
-@bug(33, seed=3)
+@bug(33, seed=8)
 def second_change_while_the_first_is_uncommitted(plant: Planter) -> None:
     plant(Leader, "propose_membership", _propose_without(check_pending=False))
 
@@ -153,7 +153,7 @@ def removed_leader_leads_on(plant: Planter) -> None:
     plant(Leader, "_step_down_if_removed", nothing)
 
 
-@bug(36, seed=13)
+@bug(36, seed=32)
 def removed_leader_steps_down_at_once(plant: Planter) -> None:
     original = Leader._advance_commit
 
@@ -200,7 +200,7 @@ def learner_is_promoted_before_it_has_caught_up(plant: Planter) -> None:
 # Snapshots and clients
 
 
-@bug(44, seed=29)
+@bug(44, seed=0)
 def snapshot_throws_a_matching_suffix_away(plant: Planter) -> None:
     original = Follower._on_snapshot
 
@@ -236,7 +236,7 @@ def leadership_transfer_is_never_given_up(plant: Planter) -> None:
     plant(Leader, "transfer_leadership", transfer)
 
 
-@bug(27, seed=73)
+@bug(27, seed=1)
 def reads_are_answered_before_their_round(plant: Planter) -> None:
     plant(
         ReadIndexQueue, "confirm", lambda self, confirmed: [(self._waiting.popleft()[1:]) for _ in tuple(self._waiting)]

@@ -52,7 +52,7 @@ def half_has_not_voted(plant: Planter) -> None:
     plant(Candidate, "saved", saved)
 
 
-@bug(62, seed=18)
+@bug(62, seed=91)
 def record_admits_a_log_without_its_term(plant: Planter) -> None:
     def admits(record: TieBreakerRecord, wanted: TieBreakerRecord, *, last_term: int) -> bool:
         return record.term < wanted.term
@@ -105,7 +105,7 @@ def tied_candidate_counts_its_vote_before_it_is_on_disk(plant: Planter) -> None:
     plant(Candidate, "start", start)
 
 
-@bug(62, seed=91, is_rare=True)
+@bug(62, seed=73, is_rare=True)
 def record_is_replaced_without_a_comparison(plant: Planter) -> None:
     plant(Record, "compares", lambda self, request: True)
 
