@@ -73,7 +73,7 @@ def runs_are_not_counted(plant: Planter) -> None:
     plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
-@bug(12, tier=2, seed=2)
+@bug(12, tier=2, seed=81)
 def state_ahead_of_its_log_is_not_noticed(plant: Planter) -> None:
     plant(recovery, "unapplied_entries", lambda machine, base, entries: entries)
 
@@ -170,7 +170,7 @@ def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     plant(StateMachine, "prepare_snapshot", prepare)
 
 
-@bug(46, tier=2, seed=99)
+@bug(46, tier=2, seed=63)
 def log_starts_anew_before_the_snapshot_is_the_state(plant: Planter) -> None:
     plant(SaveQueue, "hold", nothing)
     plant(SaveQueue, "is_holding", property(lambda self: False))

@@ -38,6 +38,8 @@ def half_is_counted_by_an_uncommitted_membership(plant: Planter) -> None:
         return half if is_half(self.membership, half) and self.node_id in half else frozenset()
 
     plant(State, "half_among", half_among)
+    # This is no bug: leaders of release 0.4 confirm every read by heartbeats. The seed needs their messages.
+    plant(Leader, "_confirms_itself", lambda *_: False)
 
 
 @bug(62, seed=207, is_rare=True)
@@ -110,7 +112,7 @@ def record_is_replaced_without_a_comparison(plant: Planter) -> None:
     plant(Record, "compares", lambda self, request: True)
 
 
-@bug(62, seed=88, is_rare=True)
+@bug(62, seed=257, is_rare=True)
 def record_returns_to_an_older_value(plant: Planter) -> None:
     original = Record._arrive
 
