@@ -95,9 +95,11 @@ def test_the_archive_of_a_release_is_restored_whole_and_continued_after_the_upgr
         with backup.running(today, endpoint):
             backup.wait_until_stored(old.revision + 1)
             backup.wait_until_stored(kv.delete(prefix="user/").revision)
+            bases = 1 if released.cluster_version == today.cluster_version else 2
+            wait_for(lambda: backup.status()["timelines"][0]["bases"] == bases, "the base after the upgrade")
 
     assert backup.restored("continued") == data_of(endpoint)
     assert backup.restored("earlier", "--revision", old.revision) == old
     (timeline,) = backup.status()["timelines"]
-    assert (timeline["bases"], timeline["first_revision"]) == (1, in_base), "the log has no gap"
+    assert (timeline["bases"], timeline["first_revision"]) == (bases, in_base), "the log has no gap"
     assert backup.command("verify").code == 0
