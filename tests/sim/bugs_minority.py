@@ -31,7 +31,7 @@ def a_member_with_a_hanging_disk_keeps_its_clients(plant: Planter) -> None:
     plant(Load, "check_serving", nothing)
 
 
-@bug(0, tier=4, seed=130, is_rare=True)
+@bug(0, tier=4, seed=354, is_rare=True)
 def a_leader_with_a_narrow_link_stays(plant: Planter) -> None:
     plant(LeaderLink, "tick", nothing)
 
