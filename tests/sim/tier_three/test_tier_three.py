@@ -22,7 +22,7 @@ def test_lost_and_copied_disks_break_no_invariant_and_the_cluster_heals(block: i
     assert sum(result.changes for result in results) > 0, "no member was rebuilt"
 
 
-@pytest.mark.parametrize("seed", [2, 3])
+@pytest.mark.parametrize("seed", [1, 2])
 def test_equal_seeds_produce_equal_traces(seed: int) -> None:
     first, second = [], []
 
