@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import gc
+import logging
 import os
 import signal
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from dataclasses import is_dataclass
 from enum import Enum
 
@@ -37,6 +38,17 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.enable()
+
+
+@pytest.fixture(autouse=True)
+def logger_restored() -> Iterator[None]:
+    """A command that runs in this process sets up logging. Later tests would write to its closed streams."""
+    log = logging.getLogger("raftkv")
+    handlers, propagate, level = log.handlers[:], log.propagate, log.level
+    yield
+    log.handlers[:], log.propagate = handlers, propagate
+    if log.level != level:
+        log.setLevel(level)
 
 
 def pytest_make_parametrize_id(val: object) -> str | None:

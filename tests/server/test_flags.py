@@ -5,9 +5,8 @@ flags.
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ from raftkv.cli.main import run
 from raftkv.cli.serve import command as serve
 from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2
+from raftkv.startup import node_process
 from raftkv.startup.facts import check_start
 from tests.server.grpc_api import Api
 from tests.server.process import Servers
@@ -110,7 +110,7 @@ def test_an_invalid_flag_of_serve_is_refused_with_the_allowed_values(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path, case: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(uvloop, "run", lambda _: pytest.fail("it was not refused"))
+    monkeypatch.setattr(node_process, "next_step", lambda *_: pytest.fail("it was not refused"))
     flags, expected = REFUSED[case]
 
     code = run(["serve", *flags])
@@ -122,7 +122,7 @@ def test_an_invalid_flag_of_serve_is_refused_with_the_allowed_values(
 
 
 @pytest.fixture
-def configured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Callable[..., ServerConfig]]:
+def configured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., ServerConfig]:
     """The configuration with which a node would run."""
     seen: list[ServerConfig] = []
 
@@ -134,14 +134,10 @@ def configured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Call
         assert run(["serve", *flags]) == 0
         return seen.pop()
 
-    log = logging.getLogger("raftkv")
-    before = (log.handlers[:], log.propagate, log.level)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(serve, "run", remember)
     monkeypatch.setattr(uvloop, "run", asyncio.run)
-    yield start
-    log.handlers[:], log.propagate = before[:2]
-    log.setLevel(before[2])
+    return start
 
 
 def test_without_a_data_dir_a_node_does_not_start_empty_beside_the_data_of_etcd(

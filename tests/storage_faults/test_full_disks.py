@@ -135,7 +135,7 @@ def test_a_leader_without_disk_space_makes_the_snapshot_later(tmp_path: Path) ->
         cluster.start(["n3"])
 
         def is_told() -> bool:
-            return any(has_said(cluster, name, "no snapshot could be made") for name in ("n1", "n2"))
+            return any(has_said(cluster, name, "are free on the leader's disk") for name in ("n1", "n2"))
 
         wait_for(is_told, "the leader has no room")
         assert {cluster.process_state(name) for name in names} == {"running"}
