@@ -24,8 +24,8 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks import measure
-from benchmarks.runner import Result, benchmark, fields, option
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, fields, option
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.lab.cluster.process import ProcessRef

@@ -24,10 +24,10 @@ from typing import Any, Final
 
 import click
 
-from benchmarks import measure
-from benchmarks.h2load import H2load, framed, parse_summary
-from benchmarks.runner import Result, against_option, benchmark, option
-from benchmarks.systems import note, running, turns
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, against_option, benchmark, option
+from benchmarks.harness.systems import note, running, turns
+from benchmarks.loads.h2load import H2load, framed, parse_summary
 from raftkv.cli.options import FiniteRange
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.grpc_status import CallEnded, NotConnected

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 
 import click
 
-from benchmarks.runner import Result, benchmark, option
-from benchmarks.systems import note, running
+from benchmarks.harness.runner import Result, benchmark, option
+from benchmarks.harness.systems import note, running
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.drill.traffic import Traffic
 

@@ -16,10 +16,10 @@ import venv
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks import measure
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, fields
+from benchmarks.harness.systems import note
 from benchmarks.hosts import hosts
-from benchmarks.runner import Result, benchmark, fields
-from benchmarks.systems import note
 
 HOSTS = 3
 PROGRAM = """

@@ -20,10 +20,10 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks import measure
-from benchmarks.load import Load, compact_cluster, fill_cluster, load_cluster
-from benchmarks.runner import Result, against_option, benchmark, numbers, option
-from benchmarks.systems import note, running, turns
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, against_option, benchmark, numbers, option
+from benchmarks.harness.systems import note, running, turns
+from benchmarks.loads.load import Load, compact_cluster, fill_cluster, load_cluster
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 

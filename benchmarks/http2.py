@@ -22,7 +22,7 @@ import click
 import grpc
 import uvloop
 
-from benchmarks.runner import Result, benchmark, option
+from benchmarks.harness.runner import Result, benchmark, option
 from raftkv.errors import Code
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.net.grpc_messages import framed, status_of

@@ -21,9 +21,9 @@ import click
 
 import raftkv
 import raftkv.aio
-from benchmarks import measure
-from benchmarks.runner import Result, benchmark, option
-from benchmarks.systems import note, redis_running, running
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, option
+from benchmarks.harness.systems import note, redis_running, running
 from raftkv.cli.options import FiniteRange
 
 PROCESSES = 8

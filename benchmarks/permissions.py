@@ -19,11 +19,11 @@ import click
 import grpc
 import uvloop
 
-from benchmarks import measure
-from benchmarks.load import KEYS, Load, Seen, compact_cluster, fill_cluster, load_cluster
-from benchmarks.runner import Result, benchmark, fields, option
-from benchmarks.stores import key_of
-from benchmarks.systems import note, running
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, fields, option
+from benchmarks.harness.systems import note, running
+from benchmarks.loads.load import KEYS, Load, Seen, compact_cluster, fill_cluster, load_cluster
+from benchmarks.loads.stores import key_of
 from raftkv.cli.options import FiniteRange
 from raftkv.client.transport.login import Login
 from raftkv.lab.cluster import LocalCluster

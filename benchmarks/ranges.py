@@ -18,9 +18,9 @@ from contextlib import closing, contextmanager
 from typing import Any, Final
 
 import raftkv
-from benchmarks import measure
-from benchmarks.runner import Result, benchmark, option
-from benchmarks.systems import note, running
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, option
+from benchmarks.harness.systems import note, running
 from raftkv.net.blocking_channel import Channel
 from raftkv.pb import paths, rpc_pb2
 

@@ -21,9 +21,9 @@ from typing import Any
 import click
 
 import raftkv
-from benchmarks import measure
-from benchmarks.runner import Result, benchmark, option
-from benchmarks.systems import note
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, option
+from benchmarks.harness.systems import note
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic

@@ -22,10 +22,11 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks import h2load, measure
-from benchmarks.load import KEYS, OPERATIONS, VALUE_BYTES, Load, Seen, compact_cluster, fill_cluster, load_cluster
-from benchmarks.runner import Result, against_option, benchmark, numbers, option
-from benchmarks.systems import note, running, turns
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, against_option, benchmark, numbers, option
+from benchmarks.harness.systems import note, running, turns
+from benchmarks.loads import h2load
+from benchmarks.loads.load import KEYS, OPERATIONS, VALUE_BYTES, Load, Seen, compact_cluster, fill_cluster, load_cluster
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.client_tls import ClientTls

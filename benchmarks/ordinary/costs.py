@@ -13,9 +13,9 @@ from typing import Final
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from benchmarks import measure
+from benchmarks.harness import measure
+from benchmarks.harness.systems import running
 from benchmarks.ordinary.counted_node import MESSAGES
-from benchmarks.systems import running
 from raftkv.lab.cluster import LocalCluster
 
 COUNTED: Final = (sys.executable, "-m", "benchmarks.ordinary.counted_node", "serve")

@@ -16,14 +16,14 @@ from typing import Final, NamedTuple
 
 import click
 
-from benchmarks import measure
-from benchmarks.light_grpc import DEADLINE_S, LightCaller, LightConnection
-from benchmarks.load import latencies_ms
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, against_option, benchmark, numbers, option
+from benchmarks.harness.systems import note, turns
+from benchmarks.loads.light_grpc import DEADLINE_S, LightCaller, LightConnection
+from benchmarks.loads.load import latencies_ms
+from benchmarks.loads.stores import key_of
 from benchmarks.ordinary import costs
 from benchmarks.ordinary.costs import Figures
-from benchmarks.runner import Result, against_option, benchmark, numbers, option
-from benchmarks.stores import key_of
-from benchmarks.systems import note, turns
 from raftkv.cli.options import FiniteRange
 from raftkv.errors import Code
 from raftkv.lab.cluster import LocalCluster

@@ -15,13 +15,13 @@ from typing import Final
 
 import click
 
-from benchmarks import measure
-from benchmarks.load import latencies_ms
+from benchmarks.harness import measure
+from benchmarks.harness.runner import Result, benchmark, numbers, option
+from benchmarks.harness.systems import note, redis_running, turns
+from benchmarks.loads.load import latencies_ms
 from benchmarks.ordinary import costs
 from benchmarks.ordinary.costs import Figures
 from benchmarks.ordinary.worker_calls import REDIS_CALLS, THREADS, Work, prepare, repeat
-from benchmarks.runner import Result, benchmark, numbers, option
-from benchmarks.systems import note, redis_running, turns
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 
@@ -76,7 +76,7 @@ def main(against: str | None, calls: Sequence[str], processes: list[int], second
         works = {call: Work("raftkv", tuple(measure.endpoints_leader_first(cluster)), call) for call in calls}
         works |= {f"{call} (Redis)": Work("redis", redis, call) for call in calls if redis and call in REDIS_CALLS}
         context = multiprocessing.get_context("forkserver")
-        context.set_forkserver_preload(["benchmarks.ordinary.costs", "benchmarks.load"])
+        context.set_forkserver_preload(["benchmarks.ordinary.costs", "benchmarks.loads.load"])
         workers = [stack.enter_context(ProcessPoolExecutor(1, context)) for _ in range(max(processes))]
         for count in processes:
             for turn, name in turns([*works], repeats):

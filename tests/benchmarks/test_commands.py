@@ -25,7 +25,8 @@ def command(name):
 def test_the_help_of_a_benchmark_has_examples_with_existing_flags(name):
     lines = CliRunner().invoke(command(name), ["--help"]).output.splitlines()
 
-    examples = [line.split() for line in lines if line.strip().startswith(f"python -m benchmarks.{name}")]
+    start = f"python -m benchmarks.{name.removesuffix('.__main__')}"
+    examples = [line.split() for line in lines if line.strip().startswith(start)]
 
     assert examples
     flags = {flag for option in command(name).params for flag in option.opts}

@@ -1,6 +1,6 @@
 """The writer of the failover benchmark."""
 
-from benchmarks.failover_client import LARGE_VALUES_BYTES_MAX, SMALL_VALUE_BYTES, NewKeys
+from benchmarks.failover.client import LARGE_VALUES_BYTES_MAX, SMALL_VALUE_BYTES, NewKeys
 
 
 async def test_a_writer_of_large_values_continues_with_small_ones_before_it_fills_the_disks():

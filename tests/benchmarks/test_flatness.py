@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks.flatness import judge
+from benchmarks.harness.flatness import judge
 
 TIMES = [float(at) for at in range(0, 200, 5)]
 

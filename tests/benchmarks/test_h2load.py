@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks import h2load
+from benchmarks.loads import h2load
 from raftkv.pb import rpc_pb2
 
 ENDING = """

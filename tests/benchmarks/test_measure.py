@@ -4,8 +4,8 @@ import mmap
 import os
 from pathlib import Path
 
-from benchmarks.measure import Leadership, memory_bytes, missing_revisions
-from benchmarks.systems import turns
+from benchmarks.harness.measure import Leadership, memory_bytes, missing_revisions
+from benchmarks.harness.systems import turns
 
 MIB = 1024 * 1024
 

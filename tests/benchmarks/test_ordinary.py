@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from benchmarks.measure import endpoints_leader_first
+from benchmarks.harness.measure import endpoints_leader_first
 from benchmarks.ordinary import costs, steady
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.blocking_channel import Channel

@@ -11,10 +11,11 @@ import pytest
 import uvloop
 from click.testing import CliRunner
 
-from benchmarks import soak, soak_report
-from benchmarks.soak_data import SHAPES, Data, Shape
-from benchmarks.soak_load import Tally
-from benchmarks.soak_run import TRIALS, Plan, Soak, is_normal
+from benchmarks.soak import __main__ as soak
+from benchmarks.soak import report as soak_report
+from benchmarks.soak.data import SHAPES, Data, Shape
+from benchmarks.soak.generator import Tally
+from benchmarks.soak.run import TRIALS, Plan, Soak, is_normal
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 
@@ -69,7 +70,7 @@ def test_a_load_that_exceeds_the_disk_is_refused_before_any_node_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("benchmarks.measure.scratch_directory", lambda: tmp_path)
+    monkeypatch.setattr("benchmarks.harness.measure.scratch_directory", lambda: tmp_path)
 
     result = CliRunner().invoke(soak.main, ["--operation", "large", "--size-gb", "1e9"])
 

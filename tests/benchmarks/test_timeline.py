@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from benchmarks.timeline import Row, table, timeline
+from benchmarks.timeline.__main__ import Row, table, timeline
 
 
 def test_a_timeline_has_the_median_times_of_steps_that_most_requests_have() -> None:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import raftkv
-from benchmarks.measure import MIB, allocated_bytes, memory_bytes
+from benchmarks.harness.measure import MIB, allocated_bytes, memory_bytes
 from raftkv.lab.cluster.process import end_all
 from tests.embedded.conftest import member_of
 from tests.support import PROGRAM_S, free_port, wait_for

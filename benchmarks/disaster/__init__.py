@@ -1,0 +1,1 @@
+"""The proofs of the continuous backup: what it loses and what it costs."""

@@ -1,0 +1,235 @@
+"""Measure how much a lasting fault of one member harms the others, for `benchmarks.failover`. Needs root.
+
+Each round has a new cluster in network namespaces. Its clients need a namespace, too, so a round runs in a process of
+its own: this module, which gets the round as JSON, and prints its figures as JSON.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager, closing
+from dataclasses import astuple
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import uvloop
+
+from benchmarks.disks import disks_at
+from benchmarks.failover.background import full_rate
+from benchmarks.failover.client import PUT_DEADLINE_S, EtcdClient
+from benchmarks.failover.faults import lacks_program
+from benchmarks.failover.minority_cluster import LASTING_FAULTS, Cluster, distant_link
+from benchmarks.harness import measure
+from benchmarks.harness.runner import fields
+from benchmarks.harness.systems import note
+from benchmarks.hosts import Host, hosts
+from raftkv.lab.drill.measuring import longest_outage
+from raftkv.lab.drill.writer import LOAD_CALLERS, LOAD_KEYS, LOAD_VALUE, Writer
+from raftkv.pb import paths
+from tests.support import wait_for
+
+FAR_VOTER = "far-voter"
+NAMES = (*LASTING_FAULTS, FAR_VOTER)
+ROLES = ("follower", "leader")
+WARM_S = 0.5
+BEFORE_S = 2.0
+GRACE_S = 2.0
+LEASE_TTL_S = 10
+FAULT_S = LEASE_TTL_S + 2.0
+LEASES = 12
+ADAPT_S = 5.0
+"""Time for the members to measure a new round trip."""
+
+Row = dict[str, Any]
+
+
+def lacks(name: str) -> str | None:
+    """Return what this host lacks for a fault, if anything."""
+    if os.geteuid() != 0:
+        return "root"
+    return lacks_program("ip", "etcdctl")() or (None if name == FAR_VOTER else LASTING_FAULTS[name].lacks())
+
+
+def measure_all(systems: Sequence[str], names: Sequence[str], roles: Sequence[str], rounds: int) -> list[Row]:
+    """Inject each fault once for each role and system. `rounds` is the number of failovers beside a far voter."""
+    rates = {system: _in_new_cluster(system, 3, _full_rate) / 4 for system in systems}
+    rows = []
+    for name, role, system in product(names, roles, systems):
+        if name != FAR_VOTER and system in LASTING_FAULTS[name].systems:
+            found = _in_new_cluster(system, 3, _lasting_fault, name, role, rates[system])
+            rows.append({"fault": name, "at": role, "system": system} | found)
+            note(fields(rows[-1]))
+    for system in systems if FAR_VOTER in names else ():
+        rows.append(
+            {"fault": FAR_VOTER, "system": system} | _in_new_cluster(system, 5, _far_voter, rounds, rates[system])
+        )
+        note(fields(rows[-1]))
+    return rows
+
+
+def table(rows: Sequence[Row]) -> list[str]:
+    line = "{:<28}{:<10}{:<8}{:>14}{:>13}{:>13}{:>12}{:>16}".format
+    lines = [
+        line(
+            "lasting fault",
+            "at",
+            "system",
+            "puts/s before",
+            "share after",
+            "leases lost",
+            "early TTLs",
+            "needs operator",
+        )
+    ]
+    for row in rows:
+        if row["fault"] == FAR_VOTER:
+            medians = {case: round(statistics.median(times)) for case, times in row["outages_ms"].items()}
+            lines.append(f"{row['system']}, median failover in ms, with a fifth voter near or far: {fields(medians)}")
+            continue
+        figures = (row[name] for name in ("at", "system", "rate_before", "share", "leases_lost", "expired_early"))
+        lines.append(line(LASTING_FAULTS[row["fault"]].title, *figures, "no" if row["has_healed"] else "yes"))
+    return lines
+
+
+def _in_new_cluster(system: str, members: int, play: Callable[..., Any], *arguments: Any) -> Any:
+    """Return the result of `play(cluster, stack, *arguments)`, which runs on a host next to the members."""
+    with hosts(members + 2) as (*others, clients), tempfile.TemporaryDirectory(dir=measure.scratch_directory()) as path:
+        order = json.dumps([system, [astuple(host) for host in others], path, play.__name__, arguments])
+        with subprocess.Popen(
+            clients.command(sys.executable, "-m", __name__, order), stdout=subprocess.PIPE
+        ) as process:
+            try:
+                output, _ = process.communicate()
+            finally:
+                process.wait()  # After Ctrl-C, it stops its nodes first.
+        if process.returncode:
+            raise RuntimeError(f"the round {arguments} of {system} has failed")
+        return json.loads(output)
+
+
+# The rest runs on the clients' host.
+
+
+def _start(cluster: Cluster) -> None:
+    if not cluster.heals():
+        raise TimeoutError(f"the cluster does not start: {cluster.sick.data.with_suffix('.log').read_text()[-2000:]}")
+
+
+async def _full_rate(cluster: Cluster, _stack: ExitStack) -> float:
+    _start(cluster)
+    cluster.elect(cluster.members[0])
+    return full_rate(cluster.endpoints(0))
+
+
+@asynccontextmanager
+async def _writing(cluster: Cluster, rate: float) -> AsyncIterator[Writer]:
+    """Write with one client per member. Each begins at its member, and goes to the next after an error or a timeout."""
+    clients = [EtcdClient(cluster.endpoints(first)) for first in range(len(cluster.members))]
+    for client in clients:
+        await client.connect()
+
+    async def put(number: int) -> str | None:
+        key = b"load/%04d" % random.randrange(LOAD_KEYS)
+        return await clients[number % len(clients)].put(key, LOAD_VALUE, timeout_s=PUT_DEADLINE_S)
+
+    writer = Writer(put, callers=LOAD_CALLERS)
+    writer.start(rate)
+    try:
+        await asyncio.sleep(WARM_S)
+        yield writer
+    finally:
+        await writer.stop()
+        for client in clients:
+            await client.close()
+
+
+async def _rate(writer: Writer, seconds: float) -> float:
+    began = time.monotonic()
+    await asyncio.sleep(seconds)
+    return writer.acknowledged_since(began) / (time.monotonic() - began)
+
+
+def _hold_lease(cluster: Cluster, stack: ExitStack, number: int) -> tuple[int, subprocess.Popen[bytes]]:
+    """Let etcdctl renew a new lease. It exits when it gives the lease up."""
+    lease_id = cluster.members[0].call(paths.LEASE_GRANT, TTL=LEASE_TTL_S).ID
+    command = ["etcdctl", "--endpoints", ",".join(cluster.endpoints(number)), "lease", "keep-alive", f"{lease_id:x}"]
+    holder = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+    stack.callback(holder.kill)
+    return lease_id, holder
+
+
+async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: str, rate: float) -> Row:
+    fault, healthy = LASTING_FAULTS[name], cluster.members[0]
+    if fault.own_disk:
+        stack.enter_context(disks_at([cluster.sick.data], cluster.sick.data.with_name("images")))
+    _start(cluster)
+    cluster.elect(cluster.sick if role == "leader" else healthy)
+    holders = dict(_hold_lease(cluster, stack, number) for number in range(LEASES))
+    for number in range(LEASES):
+        lease = healthy.call(
+            paths.LEASE_GRANT, TTL=3600, countsStops=True
+        )  # As for `put(ttl=)`. etcd ignores the flag.
+        healthy.call(paths.PUT, key=b"ttl/%d" % number, lease=lease.ID)
+    with ExitStack() as injected:
+        async with _writing(cluster, rate) as writer:
+            before = await _rate(writer, BEFORE_S)
+            await asyncio.to_thread(injected.enter_context, fault.make(cluster))
+            await asyncio.sleep(GRACE_S)
+            during = await _rate(writer, FAULT_S - GRACE_S)
+    has_healed = cluster.heals()
+    alive = {lease.ID for lease in healthy.call(paths.LEASE_LEASES).leases}
+    return {
+        "rate_before": round(before),
+        "share": round(during / before, 2),
+        "leases_lost": sum(lease not in alive or holder.poll() is not None for lease, holder in holders.items()),
+        "expired_early": LEASES - healthy.call(paths.RANGE, key=b"ttl/", range_end=b"ttl0").count,
+        "has_healed": has_healed,
+        "failed_puts": writer.errors.total(),
+    }
+
+
+async def _far_voter(cluster: Cluster, stack: ExitStack, rounds: int, rate: float) -> Row:
+    _start(cluster)
+    outages_ms = {}
+    for place in ("near", "far"):
+        if place == "far":
+            cluster.elect(cluster.members[0])
+            stack.enter_context(distant_link(cluster))
+            await asyncio.sleep(ADAPT_S)
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            outages_ms[f"{number.name}-{place}"] = [await _failover_ms(cluster, number, rate) for _ in range(rounds)]
+    return {"outages_ms": outages_ms}
+
+
+async def _failover_ms(cluster: Cluster, number: signal.Signals, rate: float) -> int:
+    leader = cluster.members[0]
+    cluster.elect(leader)
+    async with _writing(cluster, rate) as writer:
+        began = time.monotonic()
+        leader.send(number)
+        await asyncio.to_thread(wait_for, lambda: writer.acknowledged_since(began) > 3 * LOAD_CALLERS, "writes")
+        outage = longest_outage(writer.acknowledged_at, since=began, until=time.monotonic())
+    leader.kill()
+    _start(cluster)
+    return round(1000 * outage.seconds)
+
+
+def _play(system: str, places: list[tuple[str, int]], directory: str, name: str, arguments: list[Any]) -> Any:
+    cluster = Cluster(system, [Host(*place) for place in places], Path(directory))
+    with ExitStack() as stack, closing(cluster):
+        return uvloop.run(globals()[name](cluster, stack, *arguments))
+
+
+if __name__ == "__main__":
+    print(json.dumps(_play(*json.loads(sys.argv[1]))))

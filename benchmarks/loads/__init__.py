@@ -1,0 +1,1 @@
+"""The load generators that several benchmarks use."""

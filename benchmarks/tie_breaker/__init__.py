@@ -1,0 +1,1 @@
+"""Outages of a cluster with a tie-breaker, and the relay that makes its record distant."""

@@ -1,0 +1,1 @@
+"""The timeline of a single request, and the node that records it."""

@@ -1,0 +1,1 @@
+"""The latency of watch events, and the memory of many watchers."""
