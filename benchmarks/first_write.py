@@ -19,7 +19,7 @@ from pathlib import Path
 from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, fields
 from benchmarks.harness.systems import note
-from benchmarks.hosts import hosts
+from tests.rigs.hosts import hosts
 
 HOSTS = 3
 PROGRAM = """

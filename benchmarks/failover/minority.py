@@ -33,10 +33,10 @@ from benchmarks.failover.minority_cluster import LASTING_FAULTS, Cluster, distan
 from benchmarks.harness import measure
 from benchmarks.harness.runner import fields
 from benchmarks.harness.systems import note
-from benchmarks.hosts import Host, hosts
 from raftkv.lab.drill.measuring import longest_outage
 from raftkv.lab.drill.writer import LOAD_CALLERS, LOAD_KEYS, LOAD_VALUE, Writer
 from raftkv.pb import paths
+from tests.rigs.hosts import Host, hosts
 from tests.support import wait_for
 
 FAR_VOTER = "far-voter"

@@ -19,13 +19,13 @@ from typing import Any
 from benchmarks.disks import missing_for_disks
 from benchmarks.failover.faults import STALL_S, delay_syncs, lacks_program
 from benchmarks.harness.systems import COMMANDS
-from benchmarks.hosts import Host
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import probe
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
+from tests.rigs.hosts import Host
+from tests.rigs.slow_network import Link, wide_area_devices
 from tests.support import wait_for
-from tests.transport.slow_network import Link, wide_area_devices
 
 HEAL_S = 20.0
 SMALL_QUOTA_BYTES = 1 << 20

@@ -8,7 +8,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.linearizability.history import Operation
 from tests.nemesis.faults import FAULTS, SCENARIOS
 from tests.nemesis.rounds import play
-from tests.storage_faults.strace import require_strace
+from tests.rigs.strace import require_strace
 
 pytestmark = pytest.mark.long
 

@@ -18,8 +18,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from tests.rigs.strace import under_strace
 from tests.storage_faults import driver
-from tests.storage_faults.strace import under_strace
 
 CALLS = ("write", "pwrite64", "fdatasync", "fsync", "rename", "unlink", "ftruncate", "truncate", "fallocate", "mkdir")
 

@@ -12,7 +12,7 @@ import os
 import sys
 from pathlib import Path
 
-from tests.storage_faults.strace import under_strace
+from tests.rigs.strace import under_strace
 
 COMMAND = (sys.executable, "-m", "tests.storage_faults.faulty_serve")
 

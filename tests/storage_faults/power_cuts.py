@@ -24,7 +24,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from raftkv.lab.errors import LabError
 from tests.failover.load import load, write
-from tests.storage_faults.disks import Disk, disks_at, missing_for_disks
+from tests.rigs.disks import Disk, disks_at, missing_for_disks
 
 NODES = 3
 VICTIMS = {"one": 1, "majority": 2, "all": 3}

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.rigs.strace import require_strace
 from tests.storage_faults.crash_points import crash_at, crash_points
 from tests.storage_faults.driver import ENTRIES_A_TERM, TERMS, donate
-from tests.storage_faults.strace import require_strace
 
 pytestmark = pytest.mark.long
 

@@ -11,10 +11,10 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from tests.failover.load import load, write
+from tests.rigs.strace import require_strace
 from tests.storage_faults.disk_errors import fail_driver, fail_node, points
 from tests.storage_faults.driver import donate
 from tests.storage_faults.faulty_serve import COMMAND, faults_path
-from tests.storage_faults.strace import require_strace
 from tests.storage_faults.support import last_word
 
 pytestmark = pytest.mark.long

@@ -11,7 +11,7 @@ import pytest
 import raftkv
 from raftkv.lab.cluster import LocalCluster, logs
 from tests.failover.load import load, write
-from tests.storage_faults.disks import Disk, disks_at, require_disks
+from tests.rigs.disks import Disk, disks_at, require_disks
 from tests.storage_faults.donor import copy_tree
 from tests.storage_faults.support import has_ended, last_word
 from tests.support import wait_for

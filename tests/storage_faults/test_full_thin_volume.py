@@ -10,8 +10,8 @@ import pytest
 
 from raftkv.errors import StorageError
 from raftkv.storage import Wal, WalOptions
+from tests.rigs.disks import Disk, require_disks, run
 from tests.storage.helpers import entry, save
-from tests.storage_faults.disks import Disk, require_disks, run
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from tests.failover.load import write
-from tests.storage_faults.disks import Disk, disks_at, require_disks
+from tests.rigs.disks import Disk, disks_at, require_disks
 from tests.storage_faults.lying_serve import COMMAND, lies_path
 from tests.storage_faults.power_cuts import cut
 from tests.support import wait_for_memory_index

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage_faults.disks import disks_at, require_disks
+from tests.rigs.disks import disks_at, require_disks
 from tests.storage_faults.power_cuts import Summary, live
 
 pytestmark = pytest.mark.long

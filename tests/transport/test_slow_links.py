@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.hosts import Host
 from raftkv.errors import RequestError
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
 from tests.needs import needs
+from tests.rigs.hosts import Host
+from tests.rigs.slow_network import URGENT, Link, distant_hosts
 from tests.support import PROGRAM_S, memory_directory, wait_for
-from tests.transport.slow_network import URGENT, Link, distant_hosts
 
 pytestmark = [
     needs("ip", "nsenter", "unshare"),

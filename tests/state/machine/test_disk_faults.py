@@ -14,8 +14,8 @@ import pytest
 
 from raftkv.state.machine import StateMachine
 from tests.needs import needs
+from tests.rigs.strace import require_strace
 from tests.state.machine.support import apply, batch, everything, open_machine, put
-from tests.storage_faults.strace import require_strace
 
 pytestmark = needs("strace")
 
@@ -23,7 +23,7 @@ COMMITTER = """
 import os, sys
 from pathlib import Path
 from tests.state.machine.support import batch, open_machine, put
-from tests.storage_faults.strace import require_strace
+from tests.rigs.strace import require_strace
 from tests.needs import needs
 
 pytestmark = needs("strace")
@@ -42,7 +42,7 @@ import os, sys
 from pathlib import Path
 from raftkv.state.machine import read_seal
 from tests.state.machine.support import open_machine
-from tests.storage_faults.strace import require_strace
+from tests.rigs.strace import require_strace
 from tests.needs import needs
 
 pytestmark = needs("strace")

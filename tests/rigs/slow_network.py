@@ -2,7 +2,7 @@
 
 Not every kernel has netem, so a process forwards the packets between the hosts' TUN devices:
 
-    python -m tests.transport.slow_network BITS_PER_S ROUND_TRIP_S LOSS PID...
+    python -m tests.rigs.slow_network BITS_PER_S ROUND_TRIP_S LOSS PID...
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import astuple, dataclass
 
-from benchmarks.hosts import Host, namespace
+from tests.rigs.hosts import Host, namespace
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 """Source: linux/if_tun.h."""
