@@ -28,7 +28,7 @@ from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster.ports import hold_ports, port_of
-from raftkv.lab.cluster.process import ProcessRef
+from raftkv.system.process import ProcessRef
 
 TURN_S = 2.0
 SETTLE_S = 1.0

@@ -22,7 +22,7 @@ ROWS: dict[int, set[str]] = {
     6: {"node"},
     5: {"transport", "net.caller"},
     4: {"config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
-    3: {"wire", "lineage", "serve_flags", "state.watch", "diagnosis.doctor", "net.grpc_status"},
+    3: {"wire", "lineage", "state.watch", "diagnosis.doctor", "net.grpc_status"},
     2: {
         "raft",
         "state.mvcc",
@@ -37,9 +37,7 @@ ROWS: dict[int, set[str]] = {
         "net.s3",
     },
     1: {
-        "disk",
         "durations",
-        "system",
         "version",
         "state.auth",
         "net.endpoints",
@@ -48,9 +46,8 @@ ROWS: dict[int, set[str]] = {
         "net.http2",
         "diagnosis.drill_result",
         "diagnosis.why",
-        "memory_limit",
     },
-    0: {"build_version", "daemon_call", "errors", "extras", "host", "immutable", "log_once", "pb"},
+    0: {"build_version", "errors", "extras", "immutable", "pb", "system"},
 }
 ROW_OF = {name: row for row, names in ROWS.items() for name in names}
 
@@ -65,11 +62,10 @@ FACADE = {"__init__", "__main__", "aio"}
 
 ALLOWED_ALWAYS: dict[str, set[str]] = {
     "client": {
-        "daemon_call",
-        "disk",
         "errors",
         "extras",
         "pb",
+        "system",
         "version",
         "net.blocking_channel",
         "net.client_tls",
@@ -91,10 +87,13 @@ ROOMS_OF_THE_LAB: dict[str, set[str]] = {
 }
 """The packages of the lab, with the others that each may import."""
 
-SIDEWAYS = {("cli", "lab"), ("state.lease", "state.mvcc")}
-"""Allowed imports within a layer: `raftkv demo` is a command of the lab, and leases are stored in the transaction of
-their keys.
+SIDEWAYS = {("cli", "lab"), ("state.lease", "state.mvcc"), ("system", "errors")}
+"""Allowed imports within a layer: `raftkv demo` is a command of the lab, leases are stored in the transaction of
+their keys, and disk errors become exceptions of raftkv.
 """
+
+APART = [("embedded", "lab"), ("backup", "server")]
+"""Imports that are forbidden in any order of the layers: an application needs no test tools, and a backup no node."""
 
 FORBIDDEN_OUTSIDE: dict[str, set[str]] = {
     "client": {"lmdb", "uvloop", "click", "rich", "grpc"},
@@ -162,6 +161,12 @@ def test_a_module_imports_only_from_lower_layers(path: Path) -> None:
         assert ROW_OF[imported] < ROW_OF[part], f"{part} (row {ROW_OF[part]}) imports {imported} ({ROW_OF[imported]})"
 
 
+@pytest.mark.parametrize(("package", "forbidden"), APART)
+def test_a_package_does_not_import_one_that_it_must_work_without(package: str, forbidden: str) -> None:
+    for path in (PACKAGE / package).rglob("*.py"):
+        assert forbidden not in {part.partition(".")[0] for part in own_imports(path)}, path.name
+
+
 def test_every_layer_names_existing_modules() -> None:
     assert set(ROW_OF) <= {owner(path) for path in source_files()} | {"pb"}
 
@@ -184,9 +189,10 @@ def test_packages_of_the_lab_import_only_what_is_allowed(room: str) -> None:
         assert not extra, f"{path.name} imports {sorted(extra)}"
 
 
-def test_raft_imports_only_the_standard_library() -> None:
+@pytest.mark.parametrize("part", ["raft", "system"])
+def test_a_basic_package_imports_only_the_standard_library(part: str) -> None:
     for path in source_files():
-        if owner(path) == "raft":
+        if owner(path) == part:
             foreign = {name for name in outside_imports(path) if name not in sys.stdlib_module_names}
             assert not foreign, f"{path.name} imports {sorted(foreign)}"
 

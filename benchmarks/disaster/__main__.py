@@ -48,11 +48,11 @@ from raftkv.cli.goformat import quote
 from raftkv.cli.main import run
 from raftkv.errors import RequestError, Unavailable
 from raftkv.lab.cluster import SERVE, LocalCluster
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.cluster.second_site import SecondSite
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.backup_pb2 import Status
+from raftkv.system.process import wait_until
 
 TICK_S = 0.01
 WAITING_MAX = 2000

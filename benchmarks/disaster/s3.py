@@ -18,8 +18,8 @@ from unittest.mock import patch
 
 from raftkv.errors import Unavailable
 from raftkv.lab.cluster.ports import hold_ports, port_of
-from raftkv.lab.cluster.process import wait_until
 from raftkv.net.s3 import S3Client
+from raftkv.system.process import wait_until
 
 BUCKET = "backups"
 FAULTS = ("503", "500", "lost request", "lost response", "half a response")

@@ -23,12 +23,12 @@ from raftkv.backup.plan import plan_for
 from raftkv.backup.replay import LATEST, Target
 from raftkv.backup.verifying import verify
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.process import end_all, wait_until
 from raftkv.lab.cluster.second_site import SecondSite
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.backup_pb2 import Position, Segment, Stamp
 from raftkv.raft.types import Entry, EntryKind
+from raftkv.system.process import end_all, wait_until
 from raftkv.wire import encode_entry_parts
 
 DAY_S = 86_400

@@ -31,8 +31,8 @@ from google.protobuf.message import DecodeError, Message
 from raftkv.backup.envelope import read_keys, unwrap, wrap
 from raftkv.backup.errors import BackupError, Damage, Missing, MissingKey, Undecryptable, Unreadable
 from raftkv.backup.places import Place, place_at
-from raftkv.daemon_call import DaemonCall
 from raftkv.pb.backup_pb2 import Base, Pack, Position, Segment, Stamp, Status, Timeline
+from raftkv.system.daemon_call import DaemonCall
 
 M = TypeVar("M", bound=Message)
 K = TypeVar("K")

@@ -17,7 +17,6 @@ from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.work_directory import remove_tree
 from raftkv.client.snapshot_file import SnapshotFile
 from raftkv.errors import CorruptionError, RaftkvError, RequestError
-from raftkv.host import machine_id
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.backup_pb2 import Base, Stamp, Timeline
@@ -25,6 +24,7 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.machine.export import read_export
 from raftkv.state.machine.restoring import copy_state, snapshot_status
 from raftkv.state.machine.snapshot import read_seal
+from raftkv.system.host import machine_id
 
 PART_BYTES: Final = 8 << 20
 LOG_BYTES_MIN: Final = 256 << 20

@@ -15,8 +15,8 @@ from queue import Empty, LifoQueue
 from typing import TYPE_CHECKING, Final, Protocol
 
 from raftkv.backup.errors import BackupError, Unreadable
-from raftkv.disk import link_draft, sync_directory, synced_draft
 from raftkv.errors import ConfigError, Unavailable
+from raftkv.system.disk import link_draft, sync_directory, synced_draft
 
 if TYPE_CHECKING:
     from raftkv.net.s3 import Response, S3Client

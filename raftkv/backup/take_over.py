@@ -22,13 +22,13 @@ from raftkv.backup.restore import Fencing, Restored
 from raftkv.backup.standby import Standby, note_on
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.config import ServerConfig
-from raftkv.disk import sync_directory
 from raftkv.errors import CorruptionError
 from raftkv.offline.restoring import check_free, new_data_dir
 from raftkv.pb import backup_pb2
 from raftkv.pb.backup_pb2 import Position, Stamp, Timeline
 from raftkv.state.machine import StateMachine
 from raftkv.storage.data_dir import FORMAT_FILE
+from raftkv.system.disk import sync_directory
 
 LOCK_S: Final = 60.0
 PAUSE_S: Final = 0.02

@@ -26,9 +26,9 @@ from typing import Final
 from raftkv.backup.archive import Archive
 from raftkv.backup.errors import BackupError, Damage, Unreadable
 from raftkv.backup.places import DRAFTS, Directory
-from raftkv.disk import sync_directory
 from raftkv.errors import ConfigError
 from raftkv.pb.backup_pb2 import Segment, Standby
+from raftkv.system.disk import sync_directory
 
 NOTE: Final = "standby.note"
 SHIPPED_KEPT: Final = 30

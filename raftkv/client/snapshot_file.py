@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
-from raftkv.disk import RANDOM_PART, claim, locked_if_free, temporary_name
 from raftkv.errors import DataLoss
+from raftkv.system.disk import RANDOM_PART, claim, locked_if_free, temporary_name
 
 BLOCK_BYTES: Final = 512
 DIGEST_BYTES: Final = hashlib.sha256().digest_size

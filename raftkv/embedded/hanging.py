@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from raftkv.embedded.directory import Home
 
 if TYPE_CHECKING:
-    from raftkv.lab.cluster.process import ProcessRef
+    from raftkv.system.process import ProcessRef
 
 log = logging.getLogger("raftkv.member")
 
@@ -26,7 +26,7 @@ SILENCE_S_MAX: Final = 20.0
 
 def mark_ready(home: Home) -> None:
     """Allow the workers to kill this process if it hangs."""
-    from raftkv.lab.cluster.process import ProcessRef
+    from raftkv.system.process import ProcessRef
 
     try:
         home.ready.write_bytes(_name_of(ProcessRef.of(os.getpid())))

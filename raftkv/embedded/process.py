@@ -24,6 +24,7 @@ from raftkv.cli.serve.command import ParsedFlag, ServeCommand, serve
 from raftkv.cli.serve.log_format import log_formatter
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
+from raftkv.config.serve_flags import LOG_LEVELS
 from raftkv.embedded.backup import keep_backup
 from raftkv.embedded.create_or_join import (
     address_towards,
@@ -41,7 +42,6 @@ from raftkv.node import Node
 from raftkv.node.membership.transfer import step_down
 from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
-from raftkv.serve_flags import LOG_LEVELS
 from raftkv.server import Server
 from raftkv.startup.facts import has_data
 from raftkv.startup.free_ports import free_ports_chosen

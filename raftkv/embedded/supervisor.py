@@ -37,11 +37,11 @@ from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home
 from raftkv.embedded.hanging import HEARTBEAT_S, Silence, kill_if_ready
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
 from raftkv.errors import MemberStartError, PermissionDenied, RequestError
-from raftkv.lab.cluster.logs import tail
+from raftkv.system.logs import tail
 from raftkv.version import __version__
 
 if TYPE_CHECKING:
-    from raftkv.lab.cluster.process import ProcessRef
+    from raftkv.system.process import ProcessRef
 
 log = logging.getLogger("raftkv.client")
 settings_log = logging.getLogger("raftkv.member")
@@ -427,7 +427,7 @@ class Supervisor:
         """Start a member that inherits `lock`, the descriptor of `start.lock`. Without `lock`, the new member stops the
         running member, and then takes the lock itself.
         """
-        from raftkv.lab.cluster.process import spawn
+        from raftkv.system.process import spawn
 
         path = self._home.log
         self._log_offset = path.stat().st_size if path.exists() else 0
@@ -456,7 +456,7 @@ def _process_of(connection: socket.socket, told_pid: int) -> ProcessRef:
     """Return the process of the member, which listens at the other end of the connection. The ID that it has
     sent is used only on macOS, because on Linux it might belong to another container.
     """
-    from raftkv.lab.cluster.process import ProcessRef
+    from raftkv.system.process import ProcessRef
 
     if not hasattr(socket, "SO_PEERCRED"):
         return ProcessRef.of(told_pid)
@@ -465,7 +465,7 @@ def _process_of(connection: socket.socket, told_pid: int) -> ProcessRef:
 
 
 def _wait_for_end(member: ProcessRef) -> None:
-    from raftkv.lab.cluster.process import wait_until
+    from raftkv.system.process import wait_until
 
     wait_until(lambda: not member.alive, END_S)
     _reap()
@@ -473,7 +473,7 @@ def _wait_for_end(member: ProcessRef) -> None:
 
 def _reap() -> None:
     """Collect the exit status of members that this process has started, so that they do not remain as zombies."""
-    from raftkv.lab.cluster.process import exit_status
+    from raftkv.system.process import exit_status
 
     for member in [one for one in _children if not one.alive]:
         if exit_status(member.pid) in (-signal.SIGKILL, -signal.SIGTERM):

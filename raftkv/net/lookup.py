@@ -14,7 +14,7 @@ import socket
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from raftkv.daemon_call import DaemonCall
+from raftkv.system.daemon_call import DaemonCall
 
 if TYPE_CHECKING:
     from concurrent.futures import Future

@@ -25,13 +25,13 @@ from pathlib import Path
 from typing import Final
 from zlib import crc32
 
-from raftkv.disk import disk_errors
 from raftkv.errors import DiskFullError, StorageError
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.snapshots import AMPLE_BYTES
 from raftkv.raft import Raft
 from raftkv.raft.messages import AppendRequest, Message
 from raftkv.raft.types import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
+from raftkv.system.disk import disk_errors
 
 STATE_BYTES_MIN: Final = 64 << 20
 """A snapshot of a smaller state takes only seconds, so no entries are kept to avoid it."""

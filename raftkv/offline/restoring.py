@@ -24,7 +24,6 @@ from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory, temporary_name
 from raftkv.errors import ConfigError, CorruptionError, DataDirError
 from raftkv.node import unapplied_entries
 from raftkv.raft.types import Entry
@@ -39,6 +38,7 @@ from raftkv.storage import OS_FILES, DataDir, Identity
 from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, foreign_files
 from raftkv.storage.owners import owner_kept
 from raftkv.storage.recovery import replay
+from raftkv.system.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory, temporary_name
 
 RESTORING = ".restoring"
 SNAPSHOT_PREFIX = ".snapshot-"

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from raftkv.diagnosis.doctor.backups import AHEAD_MAX_S, RECENT_S
-from raftkv.disk import synced_draft
 from raftkv.pb.backup_pb2 import Status, Statuses
 from raftkv.storage.flight_file import DIRECTORY
+from raftkv.system.disk import synced_draft
 
 log = logging.getLogger("raftkv.server")
 

@@ -15,13 +15,13 @@ from math import inf
 from typing import Final
 
 from raftkv.config import ServerConfig
-from raftkv.memory_limit import index_bytes_max, memory_limit_bytes
 from raftkv.node import Node
 from raftkv.pb.peer_pb2 import Profile
 from raftkv.raft import RoleName
 from raftkv.server.profiles import Profiles, profile_of
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
+from raftkv.system.memory_limit import index_bytes_max, memory_limit_bytes
 
 MEMORY_LOOK_S: Final = 10.0
 """Interval at which the memory limit is read again, because a container can be resized while it runs."""

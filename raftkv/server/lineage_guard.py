@@ -25,7 +25,6 @@ from typing import Final
 
 from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
 from raftkv.lineage import TERMS_MAX, Claim, conflict, contains_writes, is_ahead, is_write, outlasts
-from raftkv.log_once import LogOnce
 from raftkv.node import Node
 from raftkv.node.events import Failed
 from raftkv.node.kept_log import read_entry
@@ -37,6 +36,7 @@ from raftkv.raft.types import NodeId
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.storage import DataDir, DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, why_outdated
+from raftkv.system.log_once import LogOnce
 from raftkv.transport.events import Removed
 from raftkv.wire import COUNTER_MAX
 

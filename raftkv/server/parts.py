@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.disk import PinnedDirectory
 from raftkv.node import Node
 from raftkv.node.health.watchdogs import DiskSpace
 from raftkv.node.membership.members import Members
@@ -20,6 +19,7 @@ from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.profiles import Profiles
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
+from raftkv.system.disk import PinnedDirectory
 from raftkv.transport import PeerTransport
 
 

@@ -21,7 +21,6 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftkv.config import ServerConfig
-from raftkv.disk import PinnedDirectory
 from raftkv.errors import ConfigError, DataLostError, MemberRemovedError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
@@ -67,6 +66,7 @@ from raftkv.storage.files import PinnedFiles
 from raftkv.storage.peer_records import peer_urls_of
 from raftkv.storage.refusal import record_refusal
 from raftkv.system.allocator import LongCollections
+from raftkv.system.disk import PinnedDirectory
 from raftkv.transport import PeerTransport
 from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR

@@ -20,7 +20,6 @@ from contextlib import closing
 from dataclasses import replace
 
 from raftkv.config import DEFAULT_PEER_URL, ServerConfig
-from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import ConfigError, PeerError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.addresses import address_of
@@ -36,6 +35,7 @@ from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.members import after_entries
 from raftkv.storage import DataDir, Wal
 from raftkv.storage.refusal import end_refusal
+from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.transport.dialing import ClientContext
 
 DONE_FILE = "force-new-cluster.done"

@@ -31,7 +31,6 @@ from pathlib import Path
 from shlex import quote
 
 from raftkv.config import ServerConfig
-from raftkv.disk import PinnedDirectory
 from raftkv.errors import (
     CorruptionError,
     DataLostError,
@@ -56,6 +55,7 @@ from raftkv.state.machine.successors import current_member, rebuilding
 from raftkv.storage import DataDir
 from raftkv.storage.peer_records import PeerUrls, peer_urls_of
 from raftkv.storage.set_aside import list_set_aside, set_aside
+from raftkv.system.disk import PinnedDirectory
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.discovery import forward_change
 

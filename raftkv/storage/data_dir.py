@@ -23,7 +23,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from raftkv.disk import NO_SPACE
 from raftkv.errors import DataDirError, DataLostError, DiskFullError
 from raftkv.lineage import Term
 from raftkv.storage.files import OS_FILES, FileSystem, read_file, replace_file
@@ -31,6 +30,7 @@ from raftkv.storage.owners import advice_for
 from raftkv.storage.peer_records import PEERS_TEMPORARY, DataMark, checksum
 from raftkv.storage.recovery import SEGMENT_NAME
 from raftkv.storage.wal import Wal, WalOptions
+from raftkv.system.disk import NO_SPACE
 
 FORMAT: Final = 2
 """The newest format. A directory has format 1 until its database loses its index, which older releases take for damage."""

@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 from typing import Final, Protocol
 
-from raftkv.disk import PinnedDirectory, sync_directory
+from raftkv.system.disk import PinnedDirectory, sync_directory
 
 
 class FileSystem(Protocol):

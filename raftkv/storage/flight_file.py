@@ -22,9 +22,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk import disk_errors
 from raftkv.errors import StorageError
 from raftkv.storage.files import OS_FILES, FileSystem, read_file
+from raftkv.system.disk import disk_errors
 
 DIRECTORY: Final = "flight"
 SEGMENT_BYTES_MAX: Final = 1024 * 1024

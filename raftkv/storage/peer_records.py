@@ -28,11 +28,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError, PeerDataError
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.storage.files import OS_FILES, FileSystem, read_file, replace_file
+from raftkv.system.disk import disk_errors
 
 PEERS_FILE: Final = "peers.json"
 PEERS_TEMPORARY: Final = PEERS_FILE + ".tmp"

@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.raft.types import Entry, HardState, SnapshotMeta
 from raftkv.storage.files import FileSystem, read_file
@@ -29,6 +28,7 @@ from raftkv.storage.format import (
     decode_record,
     decode_segment_header,
 )
+from raftkv.system.disk import disk_errors
 
 SEGMENT_NAME: Final = re.compile(r"([0-9a-f]{16})\.wal")
 

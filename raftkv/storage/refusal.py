@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import DataLostError, DivergedError, MemberRemovedError
 from raftkv.storage.data_dir import DataDir
 from raftkv.storage.files import replace_file
+from raftkv.system.disk import disk_errors, sync_directory
 
 REFUSAL_FILE: Final = "refused.json"
 

@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import DataDirError
 from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, SET_ASIDE
 from raftkv.storage.refusal import REFUSAL_FILE
+from raftkv.system.disk import disk_errors, sync_directory
 
 REASON_FILE: Final = "reason.txt"
 BY_HAND: Final = "an operator has set it aside"

@@ -13,13 +13,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final
 
-from raftkv.disk import disk_errors
 from raftkv.errors import StorageError
 from raftkv.raft.ready import Save
 from raftkv.raft.types import Entry, HardState, SnapshotMeta
 from raftkv.storage import format as fmt
 from raftkv.storage.files import OS_FILES, FileSystem
 from raftkv.storage.recovery import Replay, Segment, replay, segment_path
+from raftkv.system.disk import disk_errors
 
 _SPARE_SUFFIX: Final = ".spare"
 _UNFINISHED_NAME: Final = "unfinished.tmp"

@@ -1,1 +1,13 @@
-"""What raftkv needs from the operating system. These modules know nothing of Raft or of keys."""
+"""Access to the operating system. These modules do not depend on Raft or on keys, so all other packages may use them.
+
+    process.py        starts, watches and ends processes
+    logs.py           reads their log files
+    daemon_call.py    calls a function that might hang, on a thread that does not keep the process alive
+    log_once.py       limits repeated log messages
+    disk.py           durable files, and exceptions for disk errors
+    host.py           the IDs of the host and its disks, and the usage of this process
+    memory_limit.py   the limits of cgroups
+    allocator.py      the memory allocator of the C library
+
+The client imports this package, so it uses only the standard library.
+"""

@@ -12,11 +12,11 @@ from google.protobuf.message import DecodeError
 
 from raftkv import wire
 from raftkv.errors import PeerDataError, PeerDiverged, PeerError
-from raftkv.log_once import LogOnce
 from raftkv.net.listeners.served import Port
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import Message
 from raftkv.raft.types import NodeId
+from raftkv.system.log_once import LogOnce
 from raftkv.transport.clones import CloneCheck
 from raftkv.transport.dialing import DIAL_WAIT_S, ClientContext, dial
 from raftkv.transport.events import (

@@ -17,7 +17,6 @@ from raftkv.errors import (
     ResourceExhausted,
     Unavailable,
 )
-from raftkv.log_once import LogOnce
 from raftkv.net.addresses import address_of, are_urls, host_of, is_loopback, is_tls
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
@@ -26,6 +25,7 @@ from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.messages import InstallSnapshot, Message
 from raftkv.raft.types import NodeId
+from raftkv.system.log_once import LogOnce
 from raftkv.transport.dialing import DIAL_WAIT_S, PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
 from raftkv.transport.events import PeerCondition, PeerLoad, SnapshotReceived, TransportEvent, TransportFailed

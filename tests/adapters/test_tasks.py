@@ -23,7 +23,7 @@ from django_tasks.signals import task_finished, task_started
 import raftkv
 from raftkv.adapters.django.task_threads import TaskThreads
 from raftkv.adapters.django.tasks import RaftkvBackend, backend_of
-from raftkv.daemon_call import DaemonCall
+from raftkv.system.daemon_call import DaemonCall
 from tests.adapters import shop
 from tests.server.process import servers_in
 from tests.support import PROGRAM_S, WAIT_S, wait_for

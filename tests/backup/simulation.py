@@ -14,11 +14,11 @@ from raftkv.backup.merging import Merger
 from raftkv.backup.process import StatusWriter
 from raftkv.backup.standby import StandbyKeeper
 from raftkv.backup.work_directory import WorkDirectory
-from raftkv.daemon_call import fill
 from raftkv.net.caller import Timeouts
 from raftkv.pb import rpc_pb2
 from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Stamp
 from raftkv.state.machine.export import exported
+from raftkv.system.daemon_call import fill
 from raftkv.wire import encode_entry_parts
 from tests.backup.world import Memory
 from tests.state.machine.support import CLUSTER, batch, open_machine, put

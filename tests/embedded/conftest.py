@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.lab.cluster.process import ProcessRef, end_all
+from raftkv.system.process import ProcessRef, end_all
 from tests.support import PROGRAM_S
 
 

@@ -12,7 +12,7 @@ import pytest
 import raftkv
 from raftkv.embedded.directory import Home
 from raftkv.embedded.hanging import Silence, kill_if_ready, mark_ready
-from raftkv.lab.cluster.process import ProcessRef
+from raftkv.system.process import ProcessRef
 from tests.embedded.conftest import Applications, member_of
 from tests.support import PROGRAM_S, wait_for
 

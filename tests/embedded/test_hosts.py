@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.lab.cluster.process import end_all
+from raftkv.system.process import end_all
 from tests.embedded.conftest import Application, Applications, member_of
 from tests.support import free_port, wait_for
 

@@ -15,7 +15,7 @@ import raftkv
 from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.supervisor import Supervisor
 from raftkv.embedded.upgrading import is_newer
-from raftkv.lab.cluster.process import ProcessRef
+from raftkv.system.process import ProcessRef
 from raftkv.version import __version__
 from tests.embedded.conftest import Applications, member_of
 from tests.embedded.test_member import WORKER
@@ -89,7 +89,7 @@ def test_a_worker_starts_a_member_again_after_a_failed_upgrade(tmp_path: Path, m
                 newer.recv(1)
                 newer.send(b'{"state": "stays"}\n')
 
-    monkeypatch.setattr("raftkv.lab.cluster.process.spawn", spawn)
+    monkeypatch.setattr("raftkv.system.process.spawn", spawn)
     monkeypatch.setattr("raftkv.embedded.supervisor.take_turn", lambda *_, **__: True)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(home.socket("member")))

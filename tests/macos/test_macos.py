@@ -16,7 +16,7 @@ pytestmark = needs("ps")
 
 MEMBER = """
 import pathlib, sys, raftkv
-from raftkv.lab.cluster.process import ProcessRef
+from raftkv.system.process import ProcessRef
 
 assert sys.platform == "darwin" and not pathlib.Path("/proc/self").exists()
 for _ in range(2):
@@ -39,7 +39,7 @@ with raftkv.testing.cluster(1) as cluster, cluster.connect() as kv:
 
 TOKEN = """
 import os, subprocess
-from raftkv.lab.cluster.process import processes_with
+from raftkv.system.process import processes_with
 
 token = str(os.getpid())
 pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}

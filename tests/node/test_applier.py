@@ -12,7 +12,6 @@ from typing import Any, TypeVar
 import pytest
 
 from raftkv.errors import CorruptionError, InvalidArgument, RequestError
-from raftkv.lab.cluster.process import wait_until
 from raftkv.node import Applier, early_acks
 from raftkv.node.applier import LOOP_BYTES_MAX, PART_BYTES, ApplyQueue
 from raftkv.node.early_acks import PutForecast
@@ -30,6 +29,7 @@ from raftkv.node.events import (
 from raftkv.raft import Entry, EntryKind, Membership
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import commands, selection
+from raftkv.system.process import wait_until
 from tests.node.support import held_commit, noop
 from tests.state.machine.support import CLUSTER, US, Clock, batch, compact, delete, everything, get, open_machine, put
 from tests.support import WAIT_S

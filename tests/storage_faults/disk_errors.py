@@ -21,8 +21,9 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from raftkv.lab.cluster import LocalCluster, logs
+from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
+from raftkv.system import logs
 from tests.storage_faults import driver
 from tests.storage_faults.crash_points import attempt, count_calls
 from tests.storage_faults.faulty_serve import COMMAND, faults_path

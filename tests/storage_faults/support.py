@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from raftkv.lab.cluster import LocalCluster, logs
+from raftkv.lab.cluster import LocalCluster
+from raftkv.system import logs
 from tests.support import wait_for
 
 _LOG_LINE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (DEBUG|INFO|WARNING|ERROR|CRITICAL)\s")

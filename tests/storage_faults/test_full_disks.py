@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.lab.cluster import LocalCluster, logs
+from raftkv.lab.cluster import LocalCluster
+from raftkv.system import logs
 from tests.failover.load import load, write
 from tests.rigs.disks import Disk, disks_at, require_disks
 from tests.storage_faults.donor import copy_tree

@@ -10,11 +10,12 @@ from google.protobuf.message import Message
 
 import raftkv
 from raftkv.errors import DeadlineExceeded, FailedPrecondition, Unavailable
-from raftkv.lab.cluster import LocalCluster, logs
+from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import call
 from raftkv.lab.cluster.probe import KvHash
 from raftkv.lab.drill.target import Member, Target, common_hash, wait_until_healthy
 from raftkv.pb import rpc_pb2
+from raftkv.system import logs
 from tests.support import wait_for
 from tests.versions.releases import Version
 

@@ -12,7 +12,7 @@ import pytest
 import raftkv
 from raftkv.embedded.directory import Home
 from raftkv.embedded.upgrading import KEY as REPLACING_KEY
-from raftkv.lab.cluster.process import end_all
+from raftkv.system.process import end_all
 from tests.embedded.conftest import member_of
 from tests.support import free_port, wait_for
 from tests.versions.clusters import DEADLINE_S, wait_for_cluster_version

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import raftkv
 from benchmarks.harness.measure import MIB, allocated_bytes, memory_bytes
-from raftkv.lab.cluster.process import end_all
+from raftkv.system.process import end_all
 from tests.embedded.conftest import member_of
 from tests.support import PROGRAM_S, free_port, wait_for
 from tests.year import application

@@ -24,13 +24,14 @@ from raftkv.cli.clients import login_of_settings
 from raftkv.cli.options import FiniteRange, settings_of
 from raftkv.errors import RaftkvError
 from raftkv.extras import import_server
-from raftkv.lab.cluster import SERVE, LocalCluster, NodeStatus, logs
+from raftkv.lab.cluster import SERVE, LocalCluster, NodeStatus
 from raftkv.lab.cluster import state as state_file
 from raftkv.lab.cluster.access import signed_in
 from raftkv.lab.cluster.members import replace_member
 from raftkv.lab.cluster.probe import NodeAnswer
 from raftkv.lab.drill.rolling import Rolling, rolling_restart, upgrade
 from raftkv.lab.errors import LabError
+from raftkv.system import logs
 
 DEFAULT_DIRECTORY = Path(".raftkv/local")
 

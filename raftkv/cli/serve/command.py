@@ -1,6 +1,6 @@
 """`raftkv serve`: runs a node until SIGTERM or Ctrl-C.
 
-The flags are declared in `raftkv.serve_flags`. `flag_sources` reads them from the command line, the environment or a
+The flags are declared in `raftkv.config.serve_flags`. `flag_sources` reads them from the command line, the environment or a
 file, and `node_config` turns their values into a `ServerConfig`.
 """
 
@@ -25,10 +25,10 @@ from raftkv.cli.serve.node_config import config_from
 from raftkv.cli.units import parse_size
 from raftkv.cli.version import show_version
 from raftkv.config import ServerConfig
+from raftkv.config.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
-from raftkv.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RETENTION, SWITCH, TIE_BREAKER, ServeFlag
 from raftkv.startup.free_ports import free_ports_chosen
 from raftkv.startup.node_process import run, run_loop
 from raftkv.startup.reachable import with_reachable_host
@@ -83,7 +83,7 @@ class Retention(click.ParamType):  # type: ignore[type-arg]
 
 
 def _option(flag: ServeFlag, defaults: ServerConfig | TlsConfig) -> click.Option:
-    """Create the click option for a flag from `raftkv.serve_flags`."""
+    """Create the click option for a flag from `raftkv.config.serve_flags`."""
     names = [*filter(None, (flag.name, flag.etcd_name)), flag.key]
     default = _as_argument(flag, getattr(defaults, flag.field_name)) if flag.default is None else flag.default
     if flag.value == SWITCH:

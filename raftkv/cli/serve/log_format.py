@@ -14,8 +14,8 @@ from pathlib import PurePath
 from typing import Final
 
 from raftkv.config import ServerConfig
+from raftkv.config.serve_flags import LOG_LEVELS
 from raftkv.errors import ConfigError
-from raftkv.serve_flags import LOG_LEVELS
 
 LOG_STREAMS = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "systemd/journal": "stderr"}
 """The stream for each value of --log-outputs that is not a file name. systemd writes stderr to its journal."""

@@ -8,12 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
-from raftkv.durations import parse_time
-from raftkv.errors import ConfigError
-from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
-from raftkv.net.tls_config import TlsConfig
-from raftkv.offline.restoring import refuse_start_beside_etcd
-from raftkv.serve_flags import (
+from raftkv.config.serve_flags import (
     CLIENT_TLS,
     ELECTION_TIMEOUT_MS_MAX,
     HEARTBEAT_MS_MIN,
@@ -23,6 +18,11 @@ from raftkv.serve_flags import (
     QUOTA_BYTES_MAX,
     ServeFlag,
 )
+from raftkv.durations import parse_time
+from raftkv.errors import ConfigError
+from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
+from raftkv.net.tls_config import TlsConfig
+from raftkv.offline.restoring import refuse_start_beside_etcd
 from raftkv.startup import join as joining
 from raftkv.startup.reachable import are_same_places
 

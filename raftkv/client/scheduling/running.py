@@ -19,9 +19,9 @@ from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import Engine
-from raftkv.daemon_call import DaemonCall
 from raftkv.errors import Cancelled, ConfigError, RequestError
 from raftkv.pb import rpc_pb2
+from raftkv.system.daemon_call import DaemonCall
 
 HUNG_THREADS_MAX: Final = 10
 """While this many calls of a job hang beyond their time limit, the process leaves the schedule to others."""

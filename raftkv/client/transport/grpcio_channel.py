@@ -26,10 +26,10 @@ import grpc.aio
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.transport.channel import CLOSE_S
 from raftkv.client.transport.interface import Metadata
-from raftkv.daemon_call import fill
 from raftkv.errors import Code, ConfigError
 from raftkv.net.grpc_messages import OUTCOME_KEY
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
+from raftkv.system.daemon_call import fill
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
-from raftkv.memory_limit import WARN_AT, index_bytes_max
 from raftkv.pb.report_pb2 import NodeReport
+from raftkv.system.memory_limit import WARN_AT, index_bytes_max
 
 MORE_MEMORY: Final = (
     "give {name} more memory (the limit of the container, or MemoryMax in the systemd unit), "

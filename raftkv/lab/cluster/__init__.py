@@ -6,7 +6,6 @@
               state.py  cluster.json: the cluster's processes and ports
               ports.py  free ports, reserved
               nodes.py  flags, logs, readiness          access.py clients of a cluster, with or without TLS
-              process.py  processes, by PID and start time
               reaper.py   cleans up after a parent that died
               links.py    rules for the traffic between nodes
                  │ control port
@@ -17,7 +16,7 @@ paused, and links delayed or cut in one or both directions, all without root pri
 puts the proxy between the nodes of an etcd cluster.
 
 The state of a local cluster is stored in a directory, so commands in other shells can use the same cluster. A process
-is identified by its PID and its start time, so a signal never reaches an unrelated process.
+is identified by its PID and its start time (`raftkv.system.process`), so a signal never reaches an unrelated process.
 
 Not implemented: clock faults; loss, duplication and reordering of single messages; nodes on several hosts.
 """

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Protocol
 
 from raftkv.lab.cluster.ports import LOOPBACK
-from raftkv.lab.cluster.process import TOKEN_VARIABLE, processes_with
 from raftkv.lab.cluster.relay import Side
+from raftkv.lab.cluster.state import TOKEN_VARIABLE
+from raftkv.system.process import processes_with
 
 _PROC = Path("/proc")
 

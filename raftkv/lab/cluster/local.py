@@ -29,17 +29,18 @@ from pathlib import Path
 from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
 from typing import Self
 
-from raftkv.lab.cluster import logs, probe
+from raftkv.lab.cluster import probe
 from raftkv.lab.cluster import state as state_file
 from raftkv.lab.cluster.access import CertificateFiles
 from raftkv.lab.cluster.links import OPEN, Mode, ProxyControl, Rule, Rules, one_way_rules, parse_groups, partition_rules
 from raftkv.lab.cluster.nodes import Launcher
 from raftkv.lab.cluster.ports import is_taken
-from raftkv.lab.cluster.process import TOKEN_VARIABLE, ProcessState, end_all, exit_status, processes_with, wait_until
 from raftkv.lab.cluster.reaper import CleanupProcess, start_reaper
-from raftkv.lab.cluster.state import ClusterState, NodeState, planned
+from raftkv.lab.cluster.state import TOKEN_VARIABLE, ClusterState, NodeState, planned
 from raftkv.lab.errors import LabError
 from raftkv.net.client_tls import ClientTls
+from raftkv.system import logs
+from raftkv.system.process import ProcessState, end_all, exit_status, processes_with, wait_until
 
 SERVE: tuple[str, ...] = (sys.executable, "-m", "raftkv", "serve")
 NODES_MAX = 9

@@ -11,13 +11,13 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from raftkv.lab.cluster import logs
 from raftkv.lab.cluster.access import CertificateFiles
 from raftkv.lab.cluster.links import PROXY_READY_TEXT
 from raftkv.lab.cluster.ports import HOLDING_WORKS, hold_again, port_of
-from raftkv.lab.cluster.process import TOKEN_VARIABLE, ProcessRef, exit_status, spawn
-from raftkv.lab.cluster.state import ClusterState, NodeState
+from raftkv.lab.cluster.state import TOKEN_VARIABLE, ClusterState, NodeState
 from raftkv.lab.errors import LabError
+from raftkv.system import logs
+from raftkv.system.process import ProcessRef, exit_status, spawn
 
 NODE_LISTENS = re.compile("listening for clients|ready to serve client requests")
 """The log line of a node whose ports are open, even without a quorum. Older releases log only the second text."""

@@ -19,16 +19,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from raftkv.lab.cluster import state
-from raftkv.lab.cluster.process import (
-    TOKEN_VARIABLE,
-    ProcessRef,
-    end_all,
-    exit_status,
-    processes_with,
-    spawn,
-    wait_until,
-)
+from raftkv.lab.cluster.state import TOKEN_VARIABLE
 from raftkv.lab.errors import LabError
+from raftkv.system.process import ProcessRef, end_all, exit_status, processes_with, spawn, wait_until
 
 _SWEEPS = 2  # Number of searches for processes; a process might start during the first search.
 _GOING_S = 5.0

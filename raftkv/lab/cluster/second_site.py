@@ -16,12 +16,13 @@ from typing import Any, Final, Self
 
 from raftkv.errors import RequestError
 from raftkv.lab.cluster.local import READY_DEADLINE_S, LocalCluster
-from raftkv.lab.cluster.logs import tail
 from raftkv.lab.cluster.ports import hold_ports, port_of
-from raftkv.lab.cluster.process import TOKEN_VARIABLE, ProcessRef, end_all, exit_status, spawn, wait_until
+from raftkv.lab.cluster.state import TOKEN_VARIABLE
 from raftkv.lab.errors import LabError
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
+from raftkv.system.logs import tail
+from raftkv.system.process import ProcessRef, end_all, exit_status, spawn, wait_until
 
 RAFTKV: Final = (sys.executable, "-m", "raftkv")
 _TIMEOUTS: Final = Timeouts(call_s=5.0, dial_s=0.1)

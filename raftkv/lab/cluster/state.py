@@ -20,14 +20,16 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
-from raftkv.lab.cluster.process import ProcessRef
 from raftkv.lab.errors import LabError
+from raftkv.system.process import ProcessRef
 
 FORMAT = 1
 STATE_FILE = "cluster.json"
 LOCK_FILE = "cluster.lock"
 OWN_DIRECTORIES = ("certificates", "tie-breaker")
 """Subdirectories that belong to the cluster, and are deleted with it."""
+TOKEN_VARIABLE = "LAB_CLUSTER_TOKEN"  # noqa: S105 - a name
+"""The environment variable that contains the cluster's token in every process of the cluster."""
 
 
 @dataclass(kw_only=True)

@@ -18,7 +18,6 @@ from raftkv import aio
 from raftkv.client.synchronous import DEFAULT_TIMEOUT_S
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.cluster.access import client_of
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import Canary
 from raftkv.lab.drill.lock import DrillLock
@@ -36,6 +35,7 @@ from raftkv.lab.drill.verdict import hashes_in_words
 from raftkv.lab.drill.writer import Writer, background_load
 from raftkv.lab.errors import LabError
 from raftkv.lab.linearizability import check
+from raftkv.system.process import wait_until
 
 PREFIX = "rolling-restart/"
 WARM_OPERATIONS = 50

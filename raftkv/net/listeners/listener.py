@@ -18,7 +18,6 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, cast
 
-from raftkv.log_once import LogOnce
 from raftkv.net.addresses import is_tls
 from raftkv.net.http2.frames import PREFACE
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
@@ -28,6 +27,7 @@ from raftkv.net.listeners.ports import BACKLOG, bound_sockets
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.tls import CertificateRefused, Tls
 from raftkv.net.listeners.tls_server import TlsServer
+from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
 

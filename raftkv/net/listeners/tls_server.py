@@ -13,10 +13,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from raftkv.log_once import LogOnce
 from raftkv.net.addresses import peer_name
 from raftkv.net.listeners.handshakes import failures
 from raftkv.net.listeners.ports import BACKLOG
+from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
 

@@ -16,7 +16,6 @@ import logging
 from collections.abc import Callable, Collection, Iterator
 
 from raftkv.errors import RequestError
-from raftkv.memory_limit import WARN_AT, index_bytes_max
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
@@ -27,6 +26,7 @@ from raftkv.server.capacity import Capacity
 from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
+from raftkv.system.memory_limit import WARN_AT, index_bytes_max
 
 log = logging.getLogger("raftkv.server")
 

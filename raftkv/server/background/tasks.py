@@ -7,7 +7,6 @@ from collections.abc import Coroutine, Iterator
 from functools import partial
 from typing import Any, cast
 
-from raftkv.disk import PinnedDirectory
 from raftkv.errors import NO_LEADER, Outcome, Unavailable
 from raftkv.pb import paths, rpc_pb2
 from raftkv.raft.types import NodeId
@@ -26,6 +25,7 @@ from raftkv.server.parts import Parts
 from raftkv.server.services.all_services import AllServices
 from raftkv.state.auth.tokens import USES_TOLD_IN_A_TTL
 from raftkv.system.allocator import keep_giving_back
+from raftkv.system.disk import PinnedDirectory
 from raftkv.transport.peer_calls import ask_for_hash
 
 PINNED_LOOK_S = 0.5

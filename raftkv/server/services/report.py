@@ -16,7 +16,6 @@ from typing import Final
 from raftkv.config import ServerConfig
 from raftkv.durations import Durations
 from raftkv.errors import RaftkvError
-from raftkv.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.node import Node
 from raftkv.node.membership.spares import Exchange
 from raftkv.node.membership.voter_watch import VoterWatch
@@ -38,6 +37,7 @@ from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
 from raftkv.state.machine import StateMachine
 from raftkv.storage.set_aside import list_set_aside
+from raftkv.system.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes
 from raftkv.transport import PeerTransport
 from raftkv.version import __version__
 

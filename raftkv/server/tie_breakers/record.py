@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from queue import SimpleQueue
 from typing import Any, Final, Protocol, TypeVar, runtime_checkable
 
-from raftkv.daemon_call import fill
 from raftkv.errors import Outcome, Unavailable
 from raftkv.node.tie_breaker import TieBreakerRecord
+from raftkv.system.daemon_call import fill
 
 T = TypeVar("T")
 

@@ -18,9 +18,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk import link_draft, sync_directory, synced_draft
 from raftkv.errors import Outcome, Unavailable
 from raftkv.server.tie_breakers.record import Stored
+from raftkv.system.disk import link_draft, sync_directory, synced_draft
 
 KEPT: Final = 8
 """Number of earlier versions of the record that are kept for operators."""

@@ -25,7 +25,6 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from raftkv.disk import disk_errors
 from raftkv.lineage import Lineage, Term
 from raftkv.pb import auth_pb2, mvcc_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import Membership, SnapshotMeta
@@ -40,6 +39,7 @@ from raftkv.state.machine.users import write_users
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.schema import NEVER_COMPACTED
 from raftkv.state.mvcc.store import Store
+from raftkv.system.disk import disk_errors
 from raftkv.version import ONE_HISTORY
 
 _REVISION = struct.Struct(">qcq")

@@ -17,10 +17,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
 
-from raftkv.disk import disk_errors
 from raftkv.errors import CorruptionError
 from raftkv.state.machine import bbolt_file
 from raftkv.state.mvcc.lmdb_file import PageFile
+from raftkv.system.disk import disk_errors
 
 CHUNK_BYTES = 256 * 1024
 DIGEST_BYTES = hashlib.sha256().digest_size

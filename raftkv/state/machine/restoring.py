@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import CorruptionError
 from raftkv.state.lease.commands import end_renewals
 from raftkv.state.machine import records
@@ -25,6 +24,7 @@ from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.offline_summary import Summary, summarize
 from raftkv.state.mvcc.store import Store
+from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.version import etcd_storage_version
 
 

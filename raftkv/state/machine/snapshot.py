@@ -26,11 +26,11 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from raftkv.disk import disk_errors, sync_directory
 from raftkv.errors import CorruptionError
 from raftkv.raft.types import SnapshotMeta
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.environment import DATA_FILE, Environment, Reader
+from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.wire import decode_snapshot_meta, encode_snapshot_meta
 
 INCOMING_FILE = "incoming.mdb"

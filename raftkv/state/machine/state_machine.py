@@ -16,7 +16,6 @@ from typing import TypeVar
 
 import lmdb
 
-from raftkv.disk import PinnedDirectory, disk_errors, sync_directory
 from raftkv.durations import Durations
 from raftkv.errors import CorruptionError, DataDirError, DiskFullError, RequestError, StorageError
 from raftkv.pb import rpc_pb2
@@ -45,6 +44,7 @@ from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.steps import Steps, result_of
 from raftkv.state.mvcc.store import DELETIONS_AT_A_TIME, OperationCounts, Store
+from raftkv.system.disk import PinnedDirectory, disk_errors, sync_directory
 from raftkv.version import LONG_KEYS
 
 _T = TypeVar("_T")

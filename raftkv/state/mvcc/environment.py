@@ -36,13 +36,13 @@ from pathlib import Path
 import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
-from raftkv.memory_limit import memory_limit_bytes
 from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
+from raftkv.system.memory_limit import memory_limit_bytes
 
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"

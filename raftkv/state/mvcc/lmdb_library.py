@@ -13,9 +13,9 @@ from typing import Any
 
 import lmdb
 
-from raftkv.disk import NO_SPACE
 from raftkv.errors import ConfigError, CorruptionError, DataDirError, DiskFullError, RaftkvError, StorageError
 from raftkv.state.mvcc.memory_maps import address_space_bytes
+from raftkv.system.disk import NO_SPACE
 
 READERS_MAX = 126
 """Size of LMDB's reader table, which cannot grow. Every open read transaction needs a slot in this table."""

@@ -18,12 +18,12 @@ from zlib import crc32
 
 import lmdb
 
-from raftkv.disk import disk_errors
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
 from raftkv.state.mvcc.memory_maps import address_space_bytes, exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
+from raftkv.system.disk import disk_errors
 
 MAP_FACTOR: Final = 8
 """The map is this many times as large as the data. The index of empty values is three times as large as they are, and

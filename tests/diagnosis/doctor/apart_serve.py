@@ -9,8 +9,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from raftkv import host
 from raftkv.cli import main
+from raftkv.system import host
 
 COMMAND = (sys.executable, "-m", "tests.diagnosis.doctor.apart_serve")
 

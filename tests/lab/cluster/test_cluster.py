@@ -16,8 +16,9 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster import state as state_file
 from raftkv.lab.cluster.probe import NodeAnswer
-from raftkv.lab.cluster.process import TOKEN_VARIABLE, ProcessRef, processes_with, wait_until
+from raftkv.lab.cluster.state import TOKEN_VARIABLE
 from raftkv.lab.errors import LabError
+from raftkv.system.process import ProcessRef, processes_with, wait_until
 from tests.lab.conftest import KNOWS_PEER_DIAL, SERVER_COMMAND, MakeCluster
 from tests.support import WAIT_S
 

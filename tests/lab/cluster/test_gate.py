@@ -12,8 +12,8 @@ import pytest
 
 from raftkv.lab.cluster.links import Mode, Rule
 from raftkv.lab.cluster.ports import hold_ports, port_of
-from raftkv.lab.cluster.process import TOKEN_VARIABLE
 from raftkv.lab.cluster.proxy import Proxy, Settings, running
+from raftkv.lab.cluster.state import TOKEN_VARIABLE
 from tests.lab.cluster.test_proxy import Echo
 from tests.support import WAIT_S
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv.lab.cluster import LocalCluster, probe
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.traffic import Traffic
+from raftkv.system.process import wait_until
 from tests.needs import needs
 from tests.support import WAIT_S
 

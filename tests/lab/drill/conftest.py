@@ -12,8 +12,8 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.lock import KEY
+from raftkv.system.process import wait_until
 from tests.support import WAIT_S
 
 ROOT = Path(__file__).parents[3]

@@ -15,9 +15,9 @@ import pytest
 from rich.console import Console
 
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill import demo
 from raftkv.lab.drill.demo import Reviver
+from raftkv.system.process import wait_until
 from tests.lab.conftest import KNOWS_PEER_DIAL, SERVER_COMMAND, MakeCluster
 from tests.support import WAIT_S
 

@@ -14,7 +14,6 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster, probe
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.faults import move_leader
 from raftkv.lab.drill.lock import KEY
@@ -22,6 +21,7 @@ from raftkv.lab.drill.options import DrillError, Options
 from raftkv.lab.drill.run import Drill
 from raftkv.lab.drill.target import Target, discover, require_healthy
 from raftkv.storage.data_dir import FORMAT, FORMAT_FILE, DataDir
+from raftkv.system.process import wait_until
 from tests.lab.drill.conftest import Begin, Run, everything_is_good, last_line, wait_for_line
 from tests.support import wait_for
 

@@ -9,9 +9,9 @@ import pytest
 
 from raftkv import aio
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import DrillError
+from raftkv.system.process import wait_until
 from tests.lab.drill.conftest import Run, last_line
 
 WAIT_S = 20.0

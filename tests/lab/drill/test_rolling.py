@@ -13,9 +13,9 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import SERVE, LocalCluster
-from raftkv.lab.cluster.process import processes_with
 from raftkv.lab.drill.rolling import PREFIX, rolling_restart, upgrade
 from raftkv.lab.errors import LabError
+from raftkv.system.process import processes_with
 from tests.lab.conftest import MakeCluster
 
 pytestmark = pytest.mark.long

@@ -7,8 +7,8 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.process import wait_until
 from raftkv.lab.drill.traffic import PREFIX, Traffic
+from raftkv.system.process import wait_until
 from tests.lab.conftest import MakeCluster
 from tests.support import WAIT_S
 

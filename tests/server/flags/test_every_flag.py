@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.serve_flags import CLIENT_TLS, GENERAL, PEER_TLS, TIE_BREAKER
+from raftkv.config.serve_flags import CLIENT_TLS, GENERAL, PEER_TLS, TIE_BREAKER
 
 TESTS = Path(__file__).parents[2]
 

@@ -12,7 +12,7 @@ Other tests cover these:
     GHSA-5x4g-q5rc-36jp                    tests/server/test_tls_start.py: the offered cipher suites
     CVE-2020-15106, GHSA-p4g4-wgrh-qrg2,
     CVE-2020-15112, GHSA-m332-53r6-2w93    tests/storage/test_damage.py; users in a damaged state: tests/state/mvcc/test_checking.py
-    GHSA-9gp7-6833-wv89, -pm3m-32r3-7mfh   tests/test_config.py, tests/server/calls/test_bad_input.py
+    GHSA-9gp7-6833-wv89, -pm3m-32r3-7mfh   tests/config/test_settings.py, tests/server/calls/test_bad_input.py
     CVE-2020-15114, GHSA-2xhq-gv6c-p224,
     CVE-2020-15136, GHSA-wr2v-9rpq-c35q,
     GHSA-j86v-2vjr-fg8f, -h8g9-6gvh-5mrc   tests/tls/test_mistakes.py: every endpoint must present a valid certificate

@@ -12,7 +12,7 @@ import pytest
 import raftkv
 import raftkv.aio
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.process import wait_until
+from raftkv.system.process import wait_until
 from tests.needs import needs
 from tests.server.grpc_api import Failed
 from tests.state.auth.signing_in import BOTH, PASSWORD, Side

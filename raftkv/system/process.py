@@ -14,9 +14,6 @@ from pathlib import Path
 _PROC = Path("/proc")
 _POLL_S = 0.01
 
-# The environment variable that contains the cluster's token in every process of the cluster.
-TOKEN_VARIABLE = "LAB_CLUSTER_TOKEN"  # noqa: S105 - a name
-
 
 class ProcessState(Enum):
     """The state of a process, as the kernel reports it."""

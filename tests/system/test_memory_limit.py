@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.memory_limit import memory_limit_bytes
+from raftkv.system.memory_limit import memory_limit_bytes
 
 HOST = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 V1, V2 = "cgroup cgroup rw,cpu,memory", "cgroup2 cgroup2 rw"

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from raftkv.lab.cluster.logs import follow, read_from, tail
+from raftkv.system.logs import follow, read_from, tail
 
 
 def test_the_tail_of_a_log_starts_at_the_offset_at_the_earliest(tmp_path: Path) -> None:

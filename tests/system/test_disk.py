@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.disk import disk_errors, temporary_name
 from raftkv.errors import DiskFullError, StorageError
+from raftkv.system.disk import disk_errors, temporary_name
 from tests.interrupting import interruptions
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from raftkv.host import Mount, mount_of
+from raftkv.system.host import Mount, mount_of
 
 PROCESS: Final = Path("/proc/self")
 RESERVE_BYTES: Final = 256 << 20

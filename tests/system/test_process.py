@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.lab.cluster.ports import is_taken
-from raftkv.lab.cluster.process import ProcessRef, ProcessState, end_all, exit_status, processes_with, spawn, wait_until
+from raftkv.system.process import ProcessRef, ProcessState, end_all, exit_status, processes_with, spawn, wait_until
 from tests.support import WAIT_S
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(60)"]

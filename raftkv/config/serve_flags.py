@@ -1,6 +1,6 @@
 """The table of the flags of `raftkv serve`.
 
-To add a flag, add a row here, and a field with the default to `ServerConfig` in `raftkv.config`. The option, its
+To add a flag, add a row here, and a field with the default to `ServerConfig` in `settings.py`. The option, its
 environment variable, its key in the configuration file, its help and the check of its range follow from these two.
 `raftkv.cli.serve.etcd_flags` lists the flags of etcd that raftkv does not implement.
 """

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv import host
+from raftkv.system import host
 
 
 def test_data_directories_on_one_local_disk_have_the_same_host_id(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The checked settings of one node. `raftkv.serve_flags` has the flag, the description and the range of each."""
+"""The checked settings of one node. `serve_flags.py` has the flag, the description and the range of each."""
 
 from __future__ import annotations
 
@@ -7,6 +7,12 @@ import math
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from raftkv.config.serve_flags import (
+    DAY_MS,
+    MEBIBYTE,
+    NODE_FLAGS,
+    Range,
+)
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import (
     DEFAULT_CLIENT_URL,
@@ -20,9 +26,6 @@ from raftkv.net.addresses import (
     is_name,
     is_tls,
     is_unix,
-    parse_initial_cluster,
-    parse_url,
-    parse_urls,
     port_of,
     with_host,
 )
@@ -30,34 +33,6 @@ from raftkv.net.tie_breaker_address import parse_tie_breaker
 from raftkv.net.tls_config import TlsConfig
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import Membership, NodeId
-from raftkv.serve_flags import (
-    DAY_MS,
-    MEBIBYTE,
-    NODE_FLAGS,
-    REPLACE_AFTER_MS_MAX,
-    REPLACE_AFTER_MS_MIN,
-    REQUEST_BYTES_MAX,
-    VOTERS_MAX,
-    Range,
-)
-
-__all__ = [
-    "DEFAULT_CLIENT_URL",
-    "DEFAULT_PEER_URL",
-    "DEFAULT_TOKEN",
-    "MEBIBYTE",
-    "REPLACE_AFTER_MS_MAX",
-    "REPLACE_AFTER_MS_MIN",
-    "REQUEST_BYTES_MAX",
-    "VOTERS_MAX",
-    "ServerConfig",
-    "TlsConfig",
-    "cluster_id",
-    "member_id",
-    "parse_initial_cluster",
-    "parse_url",
-    "parse_urls",
-]
 
 AUTH_TOKEN_TTL_S = 300.0
 DEFAULT_TOKEN = "raftkv-cluster"  # noqa: S105 - a cluster's name for itself, no secret
