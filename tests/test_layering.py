@@ -226,3 +226,30 @@ def test_protobuf_is_encoded_by_hand_only_in_pb_and_for_peers() -> None:
     found = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if by_hand.search(path.read_text())}
 
     assert {name for name in found if not name.startswith("pb/")} <= {"wire.py", "transport/packed.py"}
+
+
+def test_no_other_module_assigns_a_field_of_the_store_or_of_its_upkeep() -> None:
+    found = [
+        f"{path.name}: {ast.unparse(node)}"
+        for path in (PACKAGE / "state").rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Attribute)
+        and isinstance(node.ctx, ast.Store)
+        and ast.unparse(node.value).endswith(("store", "compactor", "upkeep", "environment"))
+    ]
+
+    assert found == []
+
+
+def test_the_place_of_the_index_is_tested_only_when_a_file_is_opened_or_moved() -> None:
+    asks = re.compile(r"\.has_memory_index|isinstance\(.*(Memory|File)Index|memory is (not )?None|index_txn is ")
+    texts = (path.read_text() for path in (PACKAGE / "state").rglob("*.py") if path.name != "checking.py")
+
+    found = {
+        node.name
+        for text in filter(asks.search, texts)
+        for node in ast.walk(ast.parse(text))
+        if isinstance(node, ast.FunctionDef) and asks.search(ast.unparse(node))
+    }
+
+    assert found == {"has_memory_index", "summarize", "_reopen_index", "_swap_in", "_is_move_due"}

@@ -191,7 +191,7 @@ class StandbyKeeper:
             standby.save()
         self._board.restored = (span.timeline.id, replay.reached)
         deadline = time.monotonic() + IDLE_WORK_S
-        while replay.machine.compact_some() and time.monotonic() < deadline:
+        while replay.machine.upkeep.do_some() and time.monotonic() < deadline:
             if replay.machine.commit_due():
                 replay.machine.commit()
         return replay

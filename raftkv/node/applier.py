@@ -282,7 +282,7 @@ class ApplyQueue:
             self._apply_on()
             return True
         began = self._clock()
-        if self._machine.compact_before_job():
+        if self._machine.upkeep.before_job():
             wait_s = min(wait_s, PAUSE_S if self._is_idle else QUIET_S)
             if self.given_index > self._machine.applied_index:  # Compaction between reads delays no entries.
                 self._count_upkeep(began)
@@ -301,7 +301,7 @@ class ApplyQueue:
     def _when_idle(self) -> None:
         if self._held:
             self._post(ApplierIdle(self._wake))
-        self._machine.compact_when_idle()
+        self._machine.upkeep.when_idle()
 
     def _count_upkeep(self, began: float) -> None:
         self._upkeep_s = min(self._upkeep_s + self._clock() - began, UPKEEP_COUNTED_MAX_S)

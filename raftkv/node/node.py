@@ -326,7 +326,7 @@ class Node:
         """Wait until all records that were compacted before this call have been removed from this node's disk."""
         goal = await self.read_local(lambda machine: machine.compact_revision, timeout_s=timeout_s)
         while await self.read_local(
-            lambda one: one.removed_revision < goal and one.compact_some(), timeout_s=timeout_s
+            lambda one: one.swept_revision < goal and one.upkeep.do_some(), timeout_s=timeout_s
         ):
             pass
 

@@ -89,7 +89,7 @@ class Capacity:
         own, self._last_limit_bytes = self._profiles.own(), self.limit_bytes
         limit_bytes = min(self._last_limit_bytes, own.room_bytes, self._fitting_bytes(own.memory_bytes))
         self.has_spare_space = own.room_bytes < inf and 2 * self._machine.bytes_in_use < limit_bytes
-        self._machine.space_measured(has_spare=self.has_spare_space)
+        self._machine.upkeep.space_measured(has_spare=self.has_spare_space)
 
     def is_full(self, size_bytes: int) -> bool:
         """Return whether this member refuses new data even without an alarm. Only the leader does, because the database

@@ -355,7 +355,7 @@ def test_a_node_stops_if_an_acknowledged_put_is_not_applied(bench: Bench, monkey
 def test_an_idle_applier_removes_compacted_versions(bench: Bench) -> None:
     bench.applier.apply([batch(1, *(put(b"key", b"%d" % n) for n in range(50))), batch(2, compact(40))])
 
-    assert wait_until(lambda: bench.machine.removed_revision == 40, WAIT_S)
+    assert wait_until(lambda: bench.machine.swept_revision == 40, WAIT_S)
 
 
 def test_space_that_a_compaction_frees_is_reported_without_a_further_entry(tmp_path: Path) -> None:
@@ -379,7 +379,7 @@ def test_a_busy_applier_removes_compacted_versions(bench: Bench) -> None:
     bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None)
     bench.applier.apply([batch(1, *(put(b"key", b"%d" % n) for n in range(50))), batch(2, compact(40))])
     for _ in range(100):
-        bench.applier.call(lambda machine: machine.removed_revision, lambda result: None)
+        bench.applier.call(lambda machine: machine.swept_revision, lambda result: None)
     are_queued.set()
 
     assert bench.next(JobDone).result

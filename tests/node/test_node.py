@@ -169,11 +169,11 @@ async def test_compacted_waits_for_the_physical_removal(tmp_path: Path) -> None:
             written = await submitted(only, *(b"key%d" % number for number in range(500)))
         revision = written[-1].header.revision
         await only.node.submit(commands(compact(revision)), 1, caller=NOBODY, timeout_s=TIMEOUT_S)
-        assert only.machine.removed_revision < revision
+        assert only.machine.swept_revision < revision
 
         await only.node.compacted(timeout_s=TIMEOUT_S)
 
-        assert only.machine.removed_revision == revision
+        assert only.machine.swept_revision == revision
 
 
 async def test_hash_kv_returns_the_state_machines_hash(tmp_path: Path) -> None:

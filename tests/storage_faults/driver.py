@@ -62,7 +62,7 @@ def drive(directory: Path, tell: int) -> None:
         machine.commit()
         promise("commit", machine.durable_index)
         if term > 1:
-            while machine.compact_some():  # Moves the index into memory.
+            while machine.upkeep.do_some():  # Moves the index into memory.
                 pass
             wal.compact(SnapshotMeta(first, term, BOOTSTRAP.membership))
         peers.record_identity(2, DataMark(7, term, term))

@@ -32,7 +32,7 @@ def grant(store: Store, request: rpc_pb2.LeaseGrantRequest, *, entry_term: int =
         _add_pending(leases.expiries, request, entry_term)
     elif request.grantedAtMs > 0:
         _add_expiry(leases.expiries, request, entry_term)
-    store.dirty = True
+    store.mark_dirty()
     return rpc_pb2.LeaseGrantResponse(header=_header(store), ID=request.ID, TTL=request.TTL)
 
 
@@ -64,7 +64,7 @@ def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.Lease
         return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=request.ID, TTL=0)
     leases.put(Lease(lease.id, lease.ttl_s, _deadline_ms(leases.clock_ms, lease.ttl_s)))
     leases.expiries.discard(lease.id)  # It has an owner, who relies on the whole TTL.
-    store.dirty = True
+    store.mark_dirty()
     return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=lease.id, TTL=lease.ttl_s)
 
 
@@ -97,7 +97,7 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int, l
     is_meant = command.term == entry_term and not (command.coarse and leases.next_deadline_ms is not None)
     if is_meant and command.now_ms >= leases.clock_ms:
         leases.clock_ms = command.now_ms
-        store.dirty = True
+        store.mark_dirty()
         if command.wall_ms and leases.expiries.first is not None:
             _set_wall_clock(leases.expiries, command, entry_term)
         _end_due(store, last_revision)
@@ -124,7 +124,7 @@ def end_renewals(store: Store) -> None:
     for lease in filter(None, map(leases.get, list(leases.by_deadline()))):
         if leases.expiries.get(lease.id) is None:
             leases.put(Lease(lease.id, 0, max(lease.deadline_ms, _deadline_ms(leases.clock_ms, lease.ttl_s))))
-            store.dirty = True
+            store.mark_dirty()
 
 
 def _end_due(store: Store, last_revision: int) -> None:
@@ -148,7 +148,7 @@ def _end(store: Store, lease: Lease) -> int:
     store.operation_counts.deletes += len(keys)
     store.operation_counts.txns += len(keys) > 1
     store.leases.remove(lease)
-    store.dirty = True
+    store.mark_dirty()
     return len(keys)
 
 

@@ -28,7 +28,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     snapshot       sealed files, and installing one    members      the member table
     export         a sealed file for a client          alarms       alarms of members
     restoring      a new cluster from a saved snapshot
-    compaction_pace  schedules the removal of compacted records
+    upkeep         schedules all deferred work         compaction_pace  how much compaction is due
     short_reads    reads of single keys                plain_puts   batches that contain only puts
     compound       increments, and txns with a lease
     settings       settings that all members share     successors   new IDs of members that have lost their data

@@ -40,6 +40,6 @@ class StoreLimits:
     they must be applied again if LMDB loses its transaction.
     """
     compact_records: int = 100
-    """Records per call of `compact_some`, which takes about 1 ms. A request might have to wait that long."""
+    """Records per slice of compaction, which takes about 1 ms. A request might have to wait that long."""
     memory_index_from: int = MEMORY_INDEX
     """The cluster version at which the index moves into memory."""

@@ -138,9 +138,7 @@ def _copy_history(etcd: BboltFile, store: Store, progress: Callable[[str], objec
     # In etcd, a compaction takes effect when it is scheduled. It might have removed the latest revision's records.
     stored = (etcd.get(b"meta", name) for name in (b"scheduledCompactRev", b"finishedCompactRev"))
     compacted = max((_revision_in(etcd, one)[0] for one in stored if one), default=NEVER_COMPACTED)
-    store.revision = max(previous[0], compacted)
-    if compacted > NEVER_COMPACTED:
-        store.compact_to(compacted)
+    store.end_history(max(previous[0], compacted), compacted)
 
 
 def _revision_in(etcd: BboltFile, data: bytes) -> tuple[int, int]:

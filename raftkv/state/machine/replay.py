@@ -27,6 +27,6 @@ def replay_entries(machine: StateMachine, entries: Sequence[Entry], *, last_revi
         if 0 < last_revision <= machine.revision:
             return
         machine.apply(entries[start : start + step])
-        machine.compact_before_job()
+        machine.upkeep.before_job()
         if machine.commit_due():
             machine.commit()

@@ -26,13 +26,13 @@ from raftkv.state.lease.reading import LeaseReads
 from raftkv.state.machine import records, snapshot
 from raftkv.state.machine.answers import AppliedBatch
 from raftkv.state.machine.application import Application
-from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.short_reads import Get, read_gets
 from raftkv.state.machine.unflushed import Unflushed
-from raftkv.state.mvcc import commands, compaction
+from raftkv.state.machine.upkeep import Upkeep
+from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.environment import DATA_FILE, Reader, Use
 from raftkv.state.mvcc.hashing import StateHash, hash_committed, hash_now, resolve_hash_revision
 from raftkv.state.mvcc.history import ChangeReader, ChangeSlice
@@ -43,7 +43,7 @@ from raftkv.state.mvcc.read_txns import read_short_txn, read_txn_slices
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.steps import Steps, result_of
-from raftkv.state.mvcc.store import DELETIONS_AT_A_TIME, OperationCounts, Store
+from raftkv.state.mvcc.store import OperationCounts, Store
 from raftkv.system.disk import PinnedDirectory, disk_errors, sync_directory
 from raftkv.version import LONG_KEYS
 
@@ -55,8 +55,6 @@ LARGE_ANSWER_BYTES = 64 * 1024
 """Reading a response of this size takes about 0.1 ms, and reading a megabyte about 2 ms."""
 INDEX_COMMIT_S = 60.0
 """Interval at which an index in memory is committed, which lets it use its free pages again."""
-MOVE_FACTOR = 5
-"""A slice of the index's move has this many times the records of a slice of compaction, so it overtakes the writes."""
 CHANGED_SESSIONS_MAX = 2_500
 """Maximum number of changed client sessions between two commits. Writing them takes about 20 ms."""
 
@@ -92,12 +90,14 @@ class StateMachine:
         """Answers requests about leases."""
         self._use = Use(0, 0, 0, 0)
         self._unflushed = Unflushed(limits, clock)
-        self._compaction_pace = CompactionPace(limits.compact_records)
-        self._round_after: int | None = None
-        self._round_begins_at = 0
-        """The round of compaction after the swept revision `_round_after` may wait until this `records_written`."""
-        self._written_last = 0
-        """Number of records that were written to the database in the last call of `apply`."""
+        self.upkeep = Upkeep(
+            self._store,
+            limits,
+            self._unflushed,
+            current_records=lambda: self.records,
+            retry_when_full=self._retry_when_full,
+            on_index_moved=self._commit_moved_index,
+        )
         self._application = Application(self._store, note_change=self._unflushed.note_change)
         self._clock = clock
         self._index_commit_at = 0.0
@@ -110,9 +110,7 @@ class StateMachine:
         """Creates a context manager that is active while a commit is written and synced. The state is frozen meanwhile.
         """
         self._on_memory_index = on_memory_index
-        """Called when the data file loses its index, or is replaced by one without. Older releases cannot open it then."""
-        self._has_spare_space = False
-        """Whether the database is so far below its quota and the size of its disk that compacted records may wait."""
+        """Called when the data file loses its index, or is replaced by one without. Releases before 0.4 need it."""
 
     @staticmethod
     def open(
@@ -159,10 +157,6 @@ class StateMachine:
     def run_in_queue(self, while_committing: Callable[[], AbstractContextManager[None]]) -> None:
         """Declare that the caller repeats a job after `Postponed`. Each commit is written inside `while_committing`."""
         self._while_committing, self._can_postpone = while_committing, True
-
-    def space_measured(self, *, has_spare: bool) -> None:
-        """Report whether there is so much space that compacted records may wait. Any thread may call this."""
-        self._has_spare_space = has_spare
 
     def _load(self) -> None:
         """Load the records from the last LMDB commit, after the store was opened, replaced or rolled back."""
@@ -225,9 +219,9 @@ class StateMachine:
         return self._store.compact_revision
 
     @property
-    def removed_revision(self) -> int:
+    def swept_revision(self) -> int:
         """Revision up to which all compacted records are removed from disk. A `physical` compaction waits for this."""
-        return self._store.swept_revision
+        return self._store.compactor.swept_revision
 
     @property
     def bytes_on_disk(self) -> int:
@@ -251,7 +245,7 @@ class StateMachine:
 
     @property
     def has_memory_index(self) -> bool:
-        return self._store.has_memory_index
+        return self._store.environment.has_memory_index
 
     @property
     def clock(self) -> ClockView:
@@ -319,9 +313,8 @@ class StateMachine:
                 break
             except (lmdb.MapFullError, DiskFullError) as error:
                 self._make_room(error)
-        self._written_last = self._store.records_written - written_before
         size_bytes = sum(entry.size for entry in entries)
-        self._compaction_pace.wrote(self._written_last, size_bytes)
+        self.upkeep.applied(self._store.records_written - written_before, size_bytes)
         self._unflushed.add(entries, size_bytes)
         return batches
 
@@ -462,7 +455,7 @@ class StateMachine:
         """Return the next slice of the history of changes; see `ChangeReader.read`."""
         # The next changes to read might belong to a deletion whose tombstones are not written yet.
         if self._store.deferred_deletions:
-            self._do_deferred()
+            self.upkeep.do_deferred()
         return self._retry_when_full(
             "read",
             lambda: reader.read(self._store, records=records, size=size, previous=previous, may_pass=may_pass),
@@ -470,7 +463,7 @@ class StateMachine:
 
     def keep_history_for(self, reader: ChangeReader | None) -> None:
         """Make compaction keep all changes that `reader` has not read yet. With None, it waits for no reader."""
-        self._store.history_reader = reader
+        self._store.compactor.keep_history_for(reader)
 
     def hash_kv(self, revision: int = 0) -> StateHash:
         """Return a checksum of all keys at a revision (0: the current one), without a commit. This blocks for about 2 s
@@ -498,7 +491,7 @@ class StateMachine:
         """See `raftkv.state.mvcc.history_share`."""
         return prepare_history_share(self._store)
 
-    # --- commit and compaction ----------------------------------------------------------------------------------------
+    # --- commit -------------------------------------------------------------------------------------------------------
 
     def commit_due(self) -> bool:
         """Return whether to commit now, because of the size or the age of the changes.
@@ -507,11 +500,7 @@ class StateMachine:
         finish them all at once.
         """
         has_many_sessions = self.records.sessions.changed_count >= CHANGED_SESSIONS_MAX
-        return (has_many_sessions or self._unflushed.is_due()) and not self._has_deferred
-
-    @property
-    def _has_deferred(self) -> bool:
-        return self.records.sessions.has_expired or bool(self._store.deferred_deletions)
+        return (has_many_sessions or self._unflushed.is_due()) and not self.upkeep.has_deferred
 
     def commit(self, *, is_routine: bool = False) -> None:
         """Write all applied changes to disk, if there are any, and sync them. With `is_routine`, the state machine must
@@ -542,89 +531,9 @@ class StateMachine:
         with self._while_committing():
             self._store.commit(with_index=False)
 
-    def compact_due(self) -> bool:
-        """Whether the database contains compacted records that can be removed now, or its index must move first."""
-        return self._is_move_due or compaction.is_due(self._store)
-
-    @property
-    def _is_move_due(self) -> bool:
-        return not self._store.has_memory_index and self.records.cluster_version >= self._limits.memory_index_from
-
-    def compact_some(self) -> bool:
-        """Process some expired sessions and deferred deletions or, if there are none, remove some compacted records.
-        Returns whether there might be more to do. After a crash, uncommitted removals are repeated.
-        """
-        if self._has_deferred:
-            self._do_deferred()
-            return True
-        return self._compact_slice()
-
-    def compact_before_job(self) -> bool:
-        """Process some deferred deletions and expired sessions, and remove the compacted records that are overdue
-        (`compaction_pace`). Returns whether work remains that the thread can do when it is idle.
-        """
-        self._do_deferred()
-        self._compaction_pace.before_job(self._paced_slice, is_compacted=self._should_compact())
-        return self.compact_due() or self._has_deferred
-
-    def compact_when_idle(self) -> None:
-        """Like `compact_some`, unless the next round waits, because this is only a short pause between many writes."""
-        if self._has_deferred or self._should_compact():
-            self.compact_some()
-
-    def _paced_slice(self) -> bool:
-        return self._compact_slice() and self._should_compact()
-
-    def _should_compact(self) -> bool:
-        return self.compact_due() and not self._round_waits()
-
-    def _round_waits(self) -> bool:
-        """Return whether the round that is due should wait for further compactions (`compaction_pace`)."""
-        store = self._store
-        if store.round is not None or not store.has_memory_index or store.swept_revision < store.physical_revision:
-            return False
-        if not (self._compaction_pace.is_busy and self._has_spare_space):
-            return False
-        if self._round_after != store.swept_revision:
-            self._round_after = store.swept_revision
-            with lmdb_errors("compact"):
-                self._round_begins_at = store.records_written + compaction.records_to_wait(store)
-        return store.records_written < self._round_begins_at
-
-    def _compact_slice(self) -> bool:
-        if not self.compact_due():
-            return False
-        records = self._limits.compact_records
-        if self._is_move_due:
-            self._compaction_pace.looked_at(records)
-            self._move_index(MOVE_FACTOR * records)
-            return True
-        pages_before, work_before = self._store.pages_swept, self._store.compaction_work
-        has_more = self._retry_when_full("compact", lambda: compaction.compact_some(self._store, records=records))
-        self._unflushed.note_change(pages=self._store.pages_swept - pages_before)
-        self._compaction_pace.looked_at(self._store.compaction_work - work_before)
-        return has_more
-
-    def _move_index(self, records: int) -> None:
-        if self._has_deferred:
-            return  # The move and its commit would have to finish the deferred work at once.
-        if not self._retry_when_full("move the index", lambda: self._store.move_index(records=records)):
-            self._unflushed.note_change()
-            self._on_memory_index()
-            self.commit()
-
-    def _do_deferred(self) -> None:
-        """Delete some expired sessions, and write some tombstones of deferred deletions. There can be very many."""
-        if self.records.sessions.has_expired:
-            self._retry_when_full("expire", lambda: records.delete_expired_sessions(self._store, self.records))
-        if self._store.deferred_deletions:
-            # Write more tombstones than the last call of `apply` has written records. Otherwise, the number of waiting
-            # tombstones could grow without end.
-            count = DELETIONS_AT_A_TIME + 2 * self._written_last
-            written = self._retry_when_full("delete", lambda: self._store.write_deferred(count))
-            self._compaction_pace.wrote(written)
-            self._unflushed.note_change(written)
-        self._written_last = 0
+    def _commit_moved_index(self) -> None:
+        self._on_memory_index()
+        self.commit()
 
     def _finish_deferred(self) -> None:
         """Raise `Postponed` if the machine runs in a queue, and the commit for a snapshot or a hash would take long.
@@ -632,9 +541,9 @@ class StateMachine:
         That commit has to process all expired sessions and deferred deletions. This method processes one slice of them,
         and raises if any remain.
         """
-        if self._can_postpone and self._has_deferred:
-            self._do_deferred()
-            if self._has_deferred:
+        if self._can_postpone and self.upkeep.has_deferred:
+            self.upkeep.do_deferred()
+            if self.upkeep.has_deferred:
                 raise Postponed
 
     # --- snapshots ----------------------------------------------------------------------------------------------------

@@ -37,8 +37,8 @@ uncommitted ones.
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened
     leases          leases and their keys        offline_summary a summary of a file that no process has open
     memory_index    the index in memory          index_move      moves it there from an older data file
-    lmdb_library    LMDB's options and errors    compaction_round  the work that remains of a round
-    prefetch        asks for pages in advance    compaction_scan   finds obsolete entries in the index
+    lmdb_library    LMDB's options and errors    file_index      the index in such a file
+    prefetch        asks for pages in advance    index           the interface of both
     read_ahead      lets long reads fetch neighbouring pages
     memory_maps     advice to the kernel about the maps, such as for core dumps
     work_limit      limits the work of one log entry

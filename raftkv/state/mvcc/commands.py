@@ -523,7 +523,7 @@ def _matches(compare: rpc_pb2.Compare, sign: int) -> bool:
 
 
 def compact(store: Store, request: rpc_pb2.CompactionRequest, *, wanted: bool) -> rpc_pb2.CompactionResponse | None:
-    """Compact the history below a revision. From now on, reads refuse these revisions, and the module `compaction`
+    """Compact the history below a revision. From now on, reads refuse these revisions, and the `Compactor`
     removes the records from disk later.
 
     Raises:
@@ -536,7 +536,7 @@ def compact(store: Store, request: rpc_pb2.CompactionRequest, *, wanted: bool) -
         raise FutureRevision(FUTURE_REVISION)
     store.compact_to(request.revision)
     if request.physical:
-        store.physical_revision = request.revision
+        store.compactor.hurry_to(request.revision)
     if not wanted:
         return None
     response = rpc_pb2.CompactionResponse()

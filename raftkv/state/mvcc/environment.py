@@ -37,6 +37,8 @@ import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
 from raftkv.state.mvcc.checking import check_and_index
+from raftkv.state.mvcc.file_index import FileIndex
+from raftkv.state.mvcc.index import Index, LongKeyDatabases
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
@@ -66,21 +68,25 @@ class Reader:
     and the map cannot grow.
     """
 
-    def __init__(
-        self, environment: Environment, txn: lmdb.Transaction[bytes], index_txn: lmdb.Transaction[bytes]
-    ) -> None:
+    def __init__(self, environment: Environment, txn: lmdb.Transaction[bytes]) -> None:
+        self._open = False
         self._environment = environment
+        self._index = environment.index
         self.txn = txn
-        self.index_txn = index_txn
+        self.index_txn = self._index.begin_read(txn)
         """Shows the index at the last `Store.commit_index`. It is `txn` itself if the index is in the data file."""
         self._open = True
+
+    def release_index(self) -> None:
+        """Give up `index_txn`, but keep `txn`."""
+        self._index.end_read(self.index_txn)
 
     def close(self) -> None:
         """End the transaction. A second call of `close` does nothing."""
         if self._open:
             self._open = False
             self.txn.abort()
-            self.index_txn.abort()
+            self.release_index()
             self._environment._reader_closed()
 
     def __del__(self) -> None:
@@ -91,15 +97,6 @@ class Reader:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-@dataclass(frozen=True, slots=True)
-class LongKeyDatabases:
-    """The three databases that store keys which are too long for LMDB."""
-
-    index: lmdb._Database
-    order: lmdb._Database
-    lease_keys: lmdb._Database
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,8 +134,7 @@ class Environment:
             StorageError: the environment cannot be opened.
         """
         self.path = path
-        self.memory = None if without_keys else self._checked_index(map_bytes)
-        """The index; None while it is in the data file."""
+        memory = None if without_keys else self._checked_index(map_bytes)
         self._are_long_keys_committed = True
         """False from `create_long_keys` until the next commit."""
         self._read_ahead: ReadAhead | None = None
@@ -158,7 +154,7 @@ class Environment:
                 # All values have the same size, but LMDB's option `dupfixed` is not set, because it saves no space
                 # here. With this option, lmdb 3.0.0 crashes when it copies an environment in which the values of one
                 # key fill a page.
-                self._index = self._env.open_db(b"index", dupsort=True)
+                self._stored_index = self._env.open_db(b"index", dupsort=True)
                 self.leases = self._env.open_db(b"leases")
                 self.lease_deadlines = self._env.open_db(b"lease_deadlines")
                 self.lease_keys = self._env.open_db(b"lease_keys", dupsort=True)
@@ -169,6 +165,8 @@ class Environment:
                 self._long_keys: LongKeyDatabases | None = None
                 with suppress(lmdb.NotFoundError):
                     self._long_keys = self._open_long_keys()
+                self.index: Index = memory or FileIndex(self._stored_index)
+                self._grow_index()
         except BaseException:
             self._env.close()
             raise
@@ -177,16 +175,14 @@ class Environment:
         return check_and_index(self.path / DATA_FILE, self.path, data_bytes=map_bytes // GROWTH_FACTOR)
 
     @property
-    def index(self) -> lmdb._Database:
-        """The index of the short keys, which belongs to the transaction `index_txn` of a store or a reader."""
-        return self._index if self.memory is None else self.memory.index
+    def has_memory_index(self) -> bool:
+        """Only code that opens a data file or moves its index needs this."""
+        return isinstance(self.index, MemoryIndex)
 
     @property
     def long_keys(self) -> LongKeyDatabases | None:
         """None if the store has no databases for long keys yet."""
-        if self._long_keys is None or self.memory is None:
-            return self._long_keys
-        return LongKeyDatabases(self.memory.long_index, self.memory.long_order, self._long_keys.lease_keys)
+        return None if self._long_keys is None else self.index.long_keys(self._long_keys)
 
     def create_long_keys(self, txn: lmdb.Transaction[bytes]) -> None:
         """Create the databases for long keys. They disappear again unless the transaction is committed."""
@@ -196,9 +192,9 @@ class Environment:
     def replace_stored_index(self, txn: lmdb.Transaction[bytes], memory: MemoryIndex) -> None:
         """Use `memory`, and empty the index in the data file. Its databases stay, because readers might be using them."""
         long = self._long_keys
-        for database in (self._index,) if long is None else (self._index, long.index, long.order):
+        for database in (self._stored_index,) if long is None else (self._stored_index, long.index, long.order):
             txn.drop(database, delete=False)
-        self.memory = memory
+        self.index = memory
 
     def _open_long_keys(self, txn: lmdb.Transaction[bytes] | None = None) -> LongKeyDatabases:
         """Open the databases for long keys. If they are missing, create them in `txn`, or raise lmdb.NotFoundError."""
@@ -223,22 +219,11 @@ class Environment:
         with lmdb_errors("begin a transaction"):
             return self._env.begin(write=True)
 
-    def index_txn(self, txn: lmdb.Transaction[bytes]) -> lmdb.Transaction[bytes]:
-        """Return the write transaction of the index, which is `txn` itself if the index is in the data file."""
-        return txn if self.memory is None else self.memory.txn
-
     def commit(self, txn: lmdb.Transaction[bytes]) -> None:
         """Commit the transaction of `begin`, but not an index in memory."""
         txn.commit()
         self._are_long_keys_committed = True
         self.clear_stale_readers()
-
-    def commit_index(self) -> bool:
-        """Commit the index if it is in memory, and return whether it is."""
-        if self.memory is not None:
-            with lmdb_errors("commit the index"):
-                self.memory.commit()
-        return self.memory is not None
 
     def roll_back(self) -> None:
         """Return to the last commit, after the transaction of `begin` was aborted. An index in memory is built again,
@@ -246,15 +231,18 @@ class Environment:
         """
         if not self._are_long_keys_committed:
             self._long_keys, self._are_long_keys_committed = None, True
-        if self.memory is None:
+        self.index.abort()
+        self._reopen_index()
+
+    def _reopen_index(self) -> None:
+        if not self.has_memory_index:
             return
-        self.memory.abort()
         with self._readers_changed:
             if not self._readers:
-                self.memory.env.close()  # Free it before the next one is built. Even ended transactions would keep it.
-            self.memory = None
+                self.index.close()  # Free it before the next one is built. Even ended transactions would keep it.
+            self.index = FileIndex(self._stored_index)
         try:
-            self.memory = self._checked_index(self.map_bytes)
+            self.index = self._checked_index(self.map_bytes) or self.index
         except DiskFullError as error:
             # After a DiskFullError, the caller would go on, with a store that seems to have no keys.
             raise StorageError(str(error)) from error
@@ -265,10 +253,9 @@ class Environment:
         """
         with self._readers_changed:
             with lmdb_errors("begin a read transaction"):
-                txn = self._env.begin(buffers=False)
-                index_txn = txn if self.memory is None else self.memory.env.begin(buffers=False)
+                reader = Reader(self, self._env.begin(buffers=False))
             self._readers += 1
-        return Reader(self, txn, index_txn)
+        return reader
 
     def view(self) -> Reader:
         """Begin a read transaction on the committed state, for use by code outside of the store.
@@ -333,14 +320,14 @@ class Environment:
 
     def use(self, txn: lmdb.Transaction[bytes], index_txn: lmdb.Transaction[bytes]) -> Use:
         """Measure the databases that these transactions show."""
-        stored, memory = [self._index, self.meta, self.leases, self.lease_deadlines, self.lease_keys], self.memory
+        stored = [self._stored_index, self.meta, self.leases, self.lease_deadlines, self.lease_keys]
         if (long := self._long_keys) is not None:
             stored += long.index, long.order, long.lease_keys
         stats = [txn.stat(database) for database in stored]
         return Use(
             stored_bytes=sum(map(bytes_of, [*stats, txn.stat(self.revisions)])),
-            memory_bytes=0 if memory is None else sum(map(bytes_of, memory.stats(index_txn))),
-            index_bytes=0 if memory is None else memory.estimate_bytes(index_txn),
+            memory_bytes=self.index.memory_bytes(index_txn),
+            index_bytes=self.index.estimate_bytes(index_txn),
             scattered_pages=sum(max(1, one["leaf_pages"], one["entries"] // VERSIONS_PER_PAGE_MIN) for one in stats),
         )
 
@@ -349,18 +336,20 @@ class Environment:
         with self._readers_changed:
             self._wait_for_readers()
             self._set_map(self.map_bytes + spare_bytes(self.map_bytes))
+            self._grow_index()
 
     def grow_if_half_full(self) -> bool:
         """Enlarge the maps that have used half of their spare room, unless a read transaction is open. Never waits."""
         with self._readers_changed:
             spare = spare_bytes(self.map_bytes)
             is_half_full = GROWTH_FACTOR * self.room_bytes <= spare
-            is_index_tight = self.memory is not None and self.memory.needs_room()
+            is_index_tight = self.index.needs_room()
             if is_index_tight or self.room_bytes < ROOM_SHARE_MIN * spare:
                 self._abort_slow_copies()
             if self._readers or not (is_half_full or is_index_tight):
                 return False
             self._set_map(self.map_bytes + spare if is_half_full else self.map_bytes)
+            self._grow_index()
             return True
 
     def _set_map(self, size: int) -> None:
@@ -377,8 +366,10 @@ class Environment:
                 self._read_ahead = None  # The map can move.
                 self._env.set_mapsize(size)
             exclude_from_core_dumps(data.resolve())  # The file loses its name if a snapshot replaces it.
-            if self.memory is not None:
-                self.memory.grow_for(size // GROWTH_FACTOR)
+
+    def _grow_index(self) -> None:
+        with lmdb_errors("grow the map"):
+            self.index.grow_for(self.map_bytes // GROWTH_FACTOR)
 
     # --- the kernel's cache -------------------------------------------------------------------------------------------
 
@@ -429,8 +420,7 @@ class Environment:
         Raises:
             CorruptionError, StorageError
         """
-        if reader.index_txn is not reader.txn:
-            reader.index_txn.abort()  # The copy does not need it, and it would keep old pages in memory.
+        reader.release_index()  # The copy does not need it, and it would keep old pages in memory.
         receiver, sender = socket.socketpair()
 
         def copy() -> None:
@@ -460,13 +450,11 @@ class Environment:
 
     def close(self) -> None:
         """Wait until all read transactions have ended, then close the LMDB environments."""
-        if self.memory is not None:
-            self.memory.abort()
+        self.index.abort()
         with self._readers_changed:
             self._wait_for_readers()
             self._env.close()
-            if self.memory is not None:
-                self.memory.env.close()
+            self.index.close()
 
 
 def _open(path: Path, map_bytes: int) -> lmdb.Environment:

@@ -48,7 +48,9 @@ def _databases_of(store: Store) -> Databases:
     """Return the databases that exist now. A read transaction cannot use a database that was created after it began."""
     environment = store.environment
     long_keys = environment.long_keys
-    return Databases(environment.index, environment.revisions, None if long_keys is None else long_keys.index)
+    return Databases(
+        environment.index.short_keys, environment.revisions, None if long_keys is None else long_keys.index
+    )
 
 
 def resolve_hash_revision(store: Store, revision: int) -> int:

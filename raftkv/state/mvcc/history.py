@@ -134,11 +134,11 @@ class ChangeReader:
         """
         start = self._main
         # In a snapshot from another member, compaction might have removed only some changes of the next revision.
-        if start <= (store.removed_through[0] if self.is_live else store.compact_revision - 1):
+        if start <= (store.compactor.removed_through[0] if self.is_live else store.compact_revision - 1):
             return self._slice(store, [], start - 1, is_gone=True, has_previous=previous)
         # Some deletions at the compact revision itself might be missing, because earlier versions of raftkv removed
         # them during a compaction.
-        is_gone = start <= store.removed_revision
+        is_gone = start <= store.compactor.removed_revision
         bulk = store.bulk_deletions.next_from(start) if may_pass and not self._sub else None
         if bulk is not None and bulk[0] == start:
             store.bulk_deletions.drop(start)
@@ -147,7 +147,7 @@ class ChangeReader:
             bulk = None
         end = None if bulk is None else bulk[0]
         # As in etcd, an event at the compact revision has no previous value.
-        known_from = 1 + (store.removed_revision if self.is_live else store.compact_revision)
+        known_from = 1 + (store.compactor.removed_revision if self.is_live else store.compact_revision)
         changes: list[Change] = []
         with store.environment.reading(0 if self.is_live else store.revision - start):
             found, next_key = self._records(store, records, size, end)
@@ -198,7 +198,7 @@ class ChangeReader:
         """Move the reader to the next revision, without reading the changes of the current one."""
         revision = self._main
         self._main += 1
-        pin = store.pinned(revision - 1)
+        pin = store.compactor.pinned(revision - 1)
         pin.__enter__()
         passed = PassedRevision(revision, spans, ChangeReader(revision, is_live=True, pin=pin))
         return self._slice(store, [], revision, is_gone=False, has_previous=True)._replace(passed=passed)

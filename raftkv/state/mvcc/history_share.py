@@ -21,7 +21,7 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
         ResourceExhausted: too many snapshots or hashes of the state are in progress.
     """
     store.commit_index()
-    revisions, versions, reader = store.environment.revisions, store.environment.index, store.reader()
+    revisions, versions, reader = store.environment.revisions, store.environment.index.short_keys, store.reader()
 
     def run() -> float:
         with (

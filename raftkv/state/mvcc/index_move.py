@@ -1,6 +1,6 @@
 """Moves the index from the data file into memory, in slices between other work.
 
-Older releases need the index in the data file, so it stays there until the cluster version has risen. The move then
+Releases 0.1 to 0.3 need the index in the data file, so it stays there until the cluster version has risen. The move then
 indexes all stored values again, in the order of their revisions, while the index in the file still answers reads.
 Compaction waits meanwhile, so the values change only at their end, where the move catches up with them. A single commit
 finally empties the old index. After a crash or a full disk, the file is as before, and the move begins again.

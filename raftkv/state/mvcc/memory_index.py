@@ -19,10 +19,11 @@ from zlib import crc32
 import lmdb
 
 from raftkv.pb.mvcc_pb2 import KeyValue
+from raftkv.state.mvcc.index import LongKeyDatabases
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
 from raftkv.state.mvcc.memory_maps import address_space_bytes, exclude_from_core_dumps, round_up, spare_bytes
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT, REVISION, SWEPT_KEY, seal
 from raftkv.system.disk import disk_errors
 
 MAP_FACTOR: Final = 8
@@ -64,9 +65,12 @@ def entries_of(records: Iterable[Pair]) -> tuple[list[Pair], list[Pair], int]:
 
 
 class MemoryIndex:
-    """The databases `index`, `long_index` and `long_order` in memory. The memory is freed when the object is closed, or
+    """An `Index` with an environment and transactions of its own. The memory is freed when the object is closed, or
     when neither it nor one of its transactions is in use any more.
     """
+
+    allows_long_rounds = True
+    file_pages_per_entry = 0
 
     def __init__(self, directory: Path, *, data_bytes: int) -> None:
         """Create an empty index for a data file of up to `data_bytes`. Nothing remains in `directory`."""
@@ -91,7 +95,7 @@ class MemoryIndex:
                 **LMDB_09,
             )
             exclude_from_core_dumps(_MAP_NAME)
-            self.index = self.env.open_db(b"index", dupsort=True)
+            self.short_keys = self.env.open_db(b"index", dupsort=True)
             self.long_index = self.env.open_db(b"long_index", dupsort=True)
             self.long_order = self.env.open_db(b"long_order")
 
@@ -119,12 +123,38 @@ class MemoryIndex:
         if txn is not None:
             txn.abort()
 
-    def stats(self, txn: lmdb.Transaction[bytes]) -> list[Mapping[str, Any]]:
-        return [txn.stat(database) for database in (self.index, self.long_index, self.long_order)]
+    def long_keys(self, in_file: LongKeyDatabases) -> LongKeyDatabases:
+        return LongKeyDatabases(self.long_index, self.long_order, in_file.lease_keys)
+
+    def write_txn(self, file_txn: lmdb.Transaction[bytes]) -> lmdb.Transaction[bytes]:
+        return self.txn
+
+    def begin_read(self, file_txn: lmdb.Transaction[bytes]) -> lmdb.Transaction[bytes]:
+        return self.env.begin(buffers=False)
+
+    def end_read(self, txn: lmdb.Transaction[bytes]) -> None:
+        txn.abort()
+
+    def save_progress(
+        self, file_txn: lmdb.Transaction[bytes], meta: lmdb._Database, swept_through: tuple[int, int]
+    ) -> None:
+        file_txn.put(SWEPT_KEY, seal(SWEPT_KEY, REVISION.pack(*swept_through)), db=meta)
+
+    def order_hash(self, change: int) -> int:
+        return 0  # The set hash must depend only on the values.
+
+    def memory_bytes(self, txn: lmdb.Transaction[bytes]) -> int:
+        return sum(map(bytes_of, self._stats(txn)))
+
+    def close(self) -> None:
+        self.env.close()
+
+    def _stats(self, txn: lmdb.Transaction[bytes]) -> list[Mapping[str, Any]]:
+        return [txn.stat(database) for database in (self.short_keys, self.long_index, self.long_order)]
 
     def estimate_bytes(self, txn: lmdb.Transaction[bytes]) -> int:
         """Estimate the size without free pages. LMDB's statistics lack the pages of keys that have many versions."""
-        return sum(max(bytes_of(one), VERSION_BYTES * one["entries"]) for one in self.stats(txn))
+        return sum(max(bytes_of(one), VERSION_BYTES * one["entries"]) for one in self._stats(txn))
 
     def grow_for(self, data_bytes: int) -> None:
         """Make the map large enough for a data file of this size. No reader may be open, and no cursor in use."""
@@ -152,7 +182,7 @@ class MemoryIndex:
         if self._is_tight:
             self.grow_for(self._data_bytes)
         txn = self.txn
-        with txn.cursor(self.index) as cursor:
+        with txn.cursor(self.short_keys) as cursor:
             cursor.putmulti(short)
         if not long:
             return 0

@@ -35,10 +35,10 @@ def committed(store: Store, prefix: bytes) -> list[tuple[bytes, bytes]]:
 
 def put(store: Store, key: bytes, value: bytes) -> None:
     store.txn.put(key, seal(key, value), db=store.environment.meta)
-    store.dirty = True
+    store.mark_dirty()
 
 
 def delete(store: Store, key: bytes) -> None:
     """Delete a record, if it exists."""
     store.txn.delete(key, db=store.environment.meta)
-    store.dirty = True
+    store.mark_dirty()

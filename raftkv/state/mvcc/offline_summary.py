@@ -80,7 +80,7 @@ def summarize(path: Path, *, meta_key: bytes) -> Summary:
         except lmdb.NotFoundError as error:
             raise CorruptionError(f"{path} holds no state") from error
         if memory is not None:
-            databases = Databases(memory.index, databases.revisions, memory.long_index)
+            databases = Databases(memory.short_keys, databases.revisions, memory.long_index)
         with env.begin() as txn, nullcontext(txn) if memory is None else memory.env.begin() as index_txn:
             found = txn.get(COUNTERS_KEY, db=meta)
             if found is None:

@@ -61,7 +61,7 @@ def _without_results(revision: int, succeeded: bool) -> bytes:
 
 def _pieces(store: Store, request: rpc_pb2.TxnRequest, revision: int, slice_keys: int) -> Iterator[bytes]:
     head, ranges = yield from _branch(store, request, revision)
-    with store.pinned(min([revision, *(one.revision for one in ranges if one.revision > 0)])):
+    with store.compactor.pinned(min([revision, *(one.revision for one in ranges if one.revision > 0)])):
         yield from _answers(store, ranges, revision, head, slice_keys)
 
 

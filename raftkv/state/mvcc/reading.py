@@ -139,10 +139,10 @@ def pinned(store: Store, revision: int, pieces: Iterator[bytes]) -> Iterator[byt
     Raises:
         Compacted: a snapshot has replaced the state since the read began.
     """
-    with store.pinned(revision):
+    with store.compactor.pinned(revision):
         for piece in pieces:
             yield piece
-            if store.removed_through[0] > revision:
+            if store.compactor.removed_through[0] > revision:
                 raise Compacted(COMPACTED)
 
 

@@ -7,12 +7,10 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Container, Generator, Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import repeat
 from operator import itemgetter
 from pathlib import Path
-from typing import Protocol
 from zlib import crc32
 
 import lmdb
@@ -21,7 +19,8 @@ from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError
 from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.pb.stored_values import encode_tombstones
 from raftkv.state.mvcc.bulk_deletions import BulkDeletions
-from raftkv.state.mvcc.compaction_round import OBSOLETE, Round
+from raftkv.state.mvcc.compaction.compactor import Compactor
+from raftkv.state.mvcc.compaction.rounds import OBSOLETE
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.environment import Environment, Reader
@@ -38,7 +37,6 @@ from raftkv.state.mvcc.schema import (
     REVISION,
     REVISION_BYTES,
     SET_HASH_MASK,
-    SUB_MAX,
     SWEPT_KEY,
     VERSION,
     VERSION_CHECKSUM,
@@ -52,9 +50,6 @@ DELETIONS_AT_A_TIME = 1000
 """Number of tombstones that are written at a time, which takes about 3 ms."""
 DEFERRED_KEYS_MIN = 2_000
 """A deletion of at least this many keys takes effect at once, but its tombstones are written later, in slices."""
-
-VALUES_PER_PAGE = 8
-"""Estimated number of values on a page of the data file."""
 
 _key_of = itemgetter(0)
 _pack_revision = REVISION.pack
@@ -88,14 +83,6 @@ Put = tuple[bytes, bytes, int]
 """A put, as a tuple of the key, the new value, and the ID of the lease; 0 for no lease."""
 
 
-class HistoryReader(Protocol):
-    """An object that reads every change soon after it was made (`history.ChangeReader`)."""
-
-    @property
-    def revision(self) -> int:
-        """The reader has already processed all changes before this revision."""
-
-
 class Store:
     """Stores keys with their history, in a write transaction that stays open between commits.
 
@@ -105,8 +92,7 @@ class Store:
     the same new revision. A write without changes gets no revision. A read within a write sees the changes so far.
 
     Invariants: `compact_revision` is never above `revision`. Records at or above the compact revision are never
-    removed. In the part of the history that compaction has processed (up to `swept_through`), each key has at most
-    one record below the compact revision, and this record is no tombstone.
+    removed.
     """
 
     def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
@@ -116,37 +102,16 @@ class Store:
         self.environment = Environment(path, map_bytes=map_bytes, without_keys=without_keys)
         self.revision = 1
         self.compact_revision = NEVER_COMPACTED
-        self.removed_through = (0, 0)
-        """Compaction might have removed records up to this revision and change number (main, sub)."""
-        self.walked_through = self.swept_through = (0, 0)
-        """Positions that the walk and the last complete round of compaction have reached."""
-        self.physical_revision = 0
-        """Revision of the last compaction with the option `physical` since this node started."""
-        self.round: Round | None = None
-        """The round of compaction that is in progress."""
-        self.kept_at = 0
-        """The compact revision at which the last removal of old records ended; 0 if the removal has not reached the
-        compact revision yet. The records at this revision were kept, and can be removed after the next compaction.
-        """
+        self.compactor = Compactor(self)
         self.dirty = False
         """Whether the store has changes that are not committed yet."""
         self.operation_counts = OperationCounts()
-        self.records_written = self.pages_swept = 0
-        """Number of records that were written since this node started, and estimated number of pages that compaction
-        has changed in the data file.
-        """
-        self.compaction_work = 0.0
-        """The work of compaction since this node started, in records."""
+        self.records_written = 0
+        """Number of records that were written since this node started."""
         self._changes = 0
         self._deferred = 0
         """Number of tombstones of the current write that are written later. `records_written` lacks them until then."""
         self._set_hash = 0
-        self._pins: dict[object, int] = {}
-        """Revisions of reads in progress, whose records compaction keeps. Each update of this dictionary is a single
-        atomic operation, because an abandoned read might end on any thread.
-        """
-        self.history_reader: HistoryReader | None = None
-        """Compaction keeps all changes that this reader has not read yet."""
         self.bulk_deletions = BulkDeletions()
         self.deferred_deletions = DeferredDeletions()
         """Deletions that reads already see, but whose tombstones are not all written yet."""
@@ -196,15 +161,19 @@ class Store:
     def _begin_index(self) -> None:
         """Open the cursors of the index again, after its transaction or its databases have changed."""
         txn, environment = self.txn, self.environment
-        self.index_txn = environment.index_txn(txn)
+        self.index_txn = environment.index.write_txn(txn)
         cursor = self.index_txn.cursor
-        self.index_cursor = cursor(environment.index)
+        self.index_cursor = cursor(environment.index.short_keys)
         self.index = VersionIndex(self.index_cursor, 0)
         self.long_keys = None
         if (databases := environment.long_keys) is not None:
             values = txn.cursor(environment.revisions)
             self.long_keys = LongKeys(index=cursor(databases.index), order=cursor(databases.order), values=values)
         self._leases.begin(txn, environment, self.long_keys)
+
+    def mark_dirty(self) -> None:
+        """Record a change in `txn` that creates no revision."""
+        self.dirty = True
 
     def enable_long_keys(self) -> None:
         """From now on, allow keys that are too long for LMDB, which have more than KEY_BYTES_MAX bytes."""
@@ -223,7 +192,7 @@ class Store:
             self._begin_index()
         index, place = self.place_of(key)
         if not index.seek(place):
-            self._note_order(self._long.order.enter(key))
+            self._set_hash += self.environment.index.order_hash(self._long.order.enter(key))
         return index, place
 
     def commit(self, *, with_index: bool = True) -> None:
@@ -242,15 +211,14 @@ class Store:
         counters = COUNTERS.pack(
             self.revision,
             self.compact_revision,
-            *self.removed_through,
+            *self.compactor.removed_through,
             self._set_hash,
             self._leases.clock_ms,
             self._leases.set_hash,
         )
         with lmdb_errors("commit", self._path):
             txn.put(COUNTERS_KEY, seal(COUNTERS_KEY, counters), db=self.environment.meta)
-            if self.has_memory_index:
-                txn.put(SWEPT_KEY, seal(SWEPT_KEY, REVISION.pack(*self.swept_through)), db=self.environment.meta)
+            self.environment.index.save_progress(txn, self.environment.meta, self.compactor.swept_through)
             self.environment.commit(txn)
         self._txn = None
         self.dirty = False
@@ -259,7 +227,9 @@ class Store:
 
     def commit_index(self) -> None:
         """Commit an index in memory, between two writes. A crash or `abort` builds it again, so any moment will do."""
-        if self.environment.commit_index() and self._txn is not None:
+        with lmdb_errors("commit the index"):
+            self.environment.index.commit()
+        if self._txn is not None:
             self._begin_index()
 
     def abort(self) -> None:
@@ -306,12 +276,9 @@ class Store:
             else COUNTERS.unpack(unseal(COUNTERS_KEY, found, self._path))
         )
         self.revision, self.compact_revision = counters[0], counters[1]
-        self.removed_through = (counters[2], counters[3])
-        self.walked_through = self.swept_through = (
-            self.removed_through if swept is None else REVISION.unpack(unseal(SWEPT_KEY, swept, self._path))
+        self.compactor.load(
+            (counters[2], counters[3]), None if swept is None else REVISION.unpack(unseal(SWEPT_KEY, swept, self._path))
         )
-        self.round = None
-        self.kept_at = self.walked_through[0]  # An estimate, because `kept_at` is not stored.
         self._set_hash = counters[4]
         self._leases.load(counters[5], counters[6])
         self.bulk_deletions.clear()
@@ -322,10 +289,6 @@ class Store:
         self.creation_orders.clear()
 
     # --- the place of the index ---------------------------------------------------------------------------------------
-
-    @property
-    def has_memory_index(self) -> bool:
-        return self.environment.memory is not None
 
     @property
     def is_moving_index(self) -> bool:
@@ -571,7 +534,7 @@ class Store:
 
     @property
     def leases(self) -> Leases:
-        """The leases of the store. The caller must set `dirty` after it has changed a lease."""
+        """The leases of the store. The caller must call `mark_dirty` after it has changed a lease."""
         if self._txn is None:
             self.begin()
         return self._leases
@@ -600,12 +563,7 @@ class Store:
 
     def leave(self, key: bytes) -> None:
         """Remove a long key after its last version was deleted from the index."""
-        self._note_order(self._long.order.leave(key))
-
-    def _note_order(self, change: int) -> None:
-        """Add a change of the database `long_order` to the set hash, which covers it only in the data file."""
-        if not self.has_memory_index:
-            self._set_hash += change
+        self._set_hash += self.environment.index.order_hash(self._long.order.leave(key))
 
     def delete_values(self, obsolete: Sequence[bytes]) -> None:
         """Delete the values of versions that were removed from the index, given as `OBSOLETE` in ascending order.
@@ -616,10 +574,7 @@ class Store:
         are_gone = all(map(self.txn.delete, revisions, repeat(b""), repeat(self.environment.revisions)))
         assert are_gone, f"a version from {REVISION.unpack(revisions[0])} on has no value"
         self._set_hash -= sum(hashes)
-        count, span = len(revisions), REVISION.unpack(revisions[-1])[0] - REVISION.unpack(revisions[0])[0]
-        pages = min(count, 1 + max(count, span) // VALUES_PER_PAGE)
-        self.pages_swept += pages if self.has_memory_index else pages + count
-        self.operation_counts.compacted += count
+        self.operation_counts.compacted += len(revisions)
 
     def in_steps(self, writing: Generator[object, None, T]) -> Generator[None, None, T]:
         """Run `writing` one step at a time. Between two steps, reads of single keys see the state before the write."""
@@ -642,7 +597,7 @@ class Store:
             self.records_written += self._changes - self._deferred
             self._changes = self._deferred = 0
             if self.bulk_deletions.of_write:
-                self.bulk_deletions.end_write(self.revision, is_read=self.history_reader is not None)
+                self.bulk_deletions.end_write(self.revision, is_read=self.compactor.has_history_reader)
             self.dirty = True
         return self.revision
 
@@ -656,7 +611,7 @@ class Store:
         """Store a change from another store, keeping its revisions and its `version`, which is 0 for a deletion.
         Returns the key's former lease.
 
-        Changes must come in order, before any read. The caller sets `revision` at the end.
+        Changes must come in order, before any read. The caller must call `end_history` after the last one.
         """
         self.begin()
         key, main, create, version = change.key, change.mod_revision, change.create_revision, change.version
@@ -672,6 +627,12 @@ class Store:
             (stored,) = encode_tombstones([key], main)
         self._append(key, stored, _pack_version(main, sub, create, version, change.lease, crc32(stored)))
         return former
+
+    def end_history(self, revision: int, compact_revision: int) -> None:
+        """Adopt the counters of the store whose changes `add_history` has stored."""
+        self.revision = revision
+        if compact_revision > NEVER_COMPACTED:
+            self.compact_to(compact_revision)
 
     def skip_to(self, revision: int) -> None:
         """Set a higher revision, and treat all revisions before it as compacted."""
@@ -787,35 +748,3 @@ class Store:
         if revision < self.compact_revision:
             raise Compacted(COMPACTED)
         return revision
-
-    @contextmanager
-    def pinned(self, revision: int) -> Iterator[None]:
-        """Make compaction keep the records that a read at `revision` needs. The block can end on another thread."""
-        pin = object()
-        self._pins[pin] = revision
-        try:
-            yield
-        finally:
-            del self._pins[pin]
-
-    @property
-    def removable_revision(self) -> int:
-        """Revision up to which compaction may remove records from disk now, because no read needs them."""
-        told = self.compact_revision if self.history_reader is None else self.history_reader.revision - 1
-        if self.deferred_deletions:
-            told = min(told, self.deferred_deletions.first_revision - 1)
-        return min(self.compact_revision, told, *self._pins.values())
-
-    @property
-    def removed_revision(self) -> int:
-        """Revision up to which reads must not expect any compacted record."""
-        return _last_whole(*self.removed_through)
-
-    @property
-    def swept_revision(self) -> int:
-        """Revision up to which all compacted records were removed from disk."""
-        return _last_whole(*self.swept_through)
-
-
-def _last_whole(main: int, sub: int) -> int:
-    return main if sub == SUB_MAX else main - 1

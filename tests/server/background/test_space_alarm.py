@@ -33,7 +33,7 @@ class First:
             index_bytes=200 * MIB,
             applied_term=1,
             records=SimpleNamespace(alarms=alarms),
-            space_measured=lambda has_spare: None,
+            upkeep=SimpleNamespace(space_measured=lambda has_spare: None),
         )
         self.capacity = Capacity(node, machine, profiles)
         self.capacity.look()

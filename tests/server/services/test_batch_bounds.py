@@ -156,9 +156,9 @@ async def test_a_long_range_that_does_not_fit_releases_its_revision(
     await leader.put(b"k00")
     revision = leader.machine.revision
     await leader.node.submit(commands(compact(revision)), 1, caller=NOBODY, timeout_s=TIMEOUT_S)
-    while leader.machine.compact_some():
+    while leader.machine.upkeep.do_some():
         pass
-    assert leader.machine.removed_revision == revision
+    assert leader.machine.swept_revision == revision
 
 
 async def test_long_batches_of_reads_do_not_block_other_requests(

@@ -16,7 +16,7 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.corruption import Damaged, Hash, suspects
-from raftkv.state.mvcc.compaction_round import OBSOLETE
+from raftkv.state.mvcc.compaction.rounds import OBSOLETE
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
 from tests.raft.cluster import voters

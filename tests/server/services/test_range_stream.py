@@ -199,7 +199,7 @@ async def test_an_abandoned_stream_does_not_keep_old_revisions(one: Member) -> N
     async with asyncio.timeout(TIMEOUT_S):
         await one.node.compacted(timeout_s=TIMEOUT_S)
         compacted, removed = await one.node.read(
-            lambda machine: (machine.compact_revision, machine._store.removable_revision), timeout_s=TIMEOUT_S
+            lambda machine: (machine.compact_revision, machine._store.compactor.removable_revision), timeout_s=TIMEOUT_S
         )
     assert removed == compacted
 

@@ -45,7 +45,7 @@ class Machine:
         return reader.read(self.store, **limits)
 
     def keep_history_for(self, reader: ChangeReader | None) -> None:
-        self.store.history_reader = reader
+        self.store.compactor.keep_history_for(reader)
 
 
 class Node:

@@ -38,7 +38,7 @@ def test_a_store_grows_and_starts_again_in_a_small_address_space(
     monkeypatch.setattr(resource, "getrlimit", lambda _: (32 * MIB, 32 * MIB))
     before = mapped_bytes(tmp_path)
     with closing(open_machine(tmp_path, memory_index_from=1)) as machine:
-        machine.compact_some()
+        machine.upkeep.do_some()
         for batch in range(40):
             apply(
                 machine, *(put((b"%d/%d" % (one, batch)).ljust(key_bytes), bytes(value_bytes)) for one in range(count))

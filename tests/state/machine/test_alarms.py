@@ -110,7 +110,7 @@ def test_defragmenting_shrinks_the_state_file_and_keeps_its_contents(tmp_path: P
     apply(machine, store_pb2.Command(delete_range=rpc.DeleteRangeRequest(key=b"k", range_end=b"l")), put(b"left", b"v"))
     apply(machine, store_pb2.Command(compaction=rpc.CompactionRequest(revision=machine.revision - 1)))
     machine.commit()
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     machine.commit()
     wanted = (machine.hash_kv(), machine.revision, machine.compact_revision, machine.applied_index)

@@ -8,7 +8,8 @@ import pytest
 
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.compaction_pace import BUSY_JOBS_MAX, OWED_SLICES_MAX
-from raftkv.state.mvcc import compaction, compaction_scan, store
+from raftkv.state.mvcc import store
+from raftkv.state.mvcc.compaction import compactor, scan
 from tests.state.machine.support import apply, batch, compact, delete, open_machine, put
 
 SLICE = 20
@@ -17,19 +18,19 @@ KEYS = 50
 
 def write(machine: StateMachine, count: int) -> None:
     """A job that writes this many records, after the slices of compaction that are due before it."""
-    machine.compact_before_job()
+    machine.upkeep.before_job()
     commands = [put(b"k%d" % (number % KEYS)) for number in range(count)]
     machine.apply([batch(machine.applied_index + 1, *commands)])
 
 
 def compact_now(machine: StateMachine) -> None:
-    machine.compact_before_job()
+    machine.upkeep.before_job()
     machine.apply([batch(machine.applied_index + 1, compact(machine.revision))])
 
 
 def not_removed(machine: StateMachine) -> int:
     """Revisions that the compaction has not reached; each write here has its own revision."""
-    return machine.revision - max(machine.removed_revision, 1)
+    return machine.revision - max(machine.swept_revision, 1)
 
 
 @pytest.mark.parametrize("memory_index_from", [1, 2], ids=["index in memory", "index in the file"])
@@ -38,7 +39,7 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
     """Jobs always arrive before the thread is idle, and each compaction ends before a limited amount was written."""
     machine = open_machine(tmp_path, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=memory_index_from)
     slack = OWED_SLICES_MAX * SLICE + 2 * size  # The job before the slices, and the one after them.
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     for _ in range(3):
         while not_removed(machine) < 2_000:
@@ -46,8 +47,8 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
         compact_now(machine)
         compacted, history = machine.revision, not_removed(machine)
 
-        while machine.removed_revision < machine.compact_revision:
-            # With the index in memory, `removed_revision` rises only at the end of a round.
+        while machine.swept_revision < machine.compact_revision:
+            # With the index in memory, `swept_revision` rises only at the end of a round.
             assert machine.has_memory_index or not_removed(machine) <= history + slack
             write(machine, size)
 
@@ -60,15 +61,15 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
 def test_compaction_keeps_up_with_large_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries_per_record: int, size: int
 ) -> None:
-    monkeypatch.setattr(compaction, "SLICE_BYTES", 10_000)
-    monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", entries_per_record)
+    monkeypatch.setattr(compactor, "SLICE_BYTES", 10_000)
+    monkeypatch.setattr(scan, "ENTRIES_PER_RECORD", entries_per_record)
     machine = open_machine(tmp_path, compact_records=SLICE, memory_index_from=1)
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     apply(machine, *(put(b"k%d" % (number % KEYS), bytes(size)) for number in range(2_000)))
     compact_now(machine)
 
-    while machine.removed_revision < machine.compact_revision:
+    while machine.swept_revision < machine.compact_revision:
         write(machine, 10)
 
     assert machine.revision - machine.compact_revision < 2_000
@@ -78,10 +79,10 @@ def test_compaction_keeps_up_with_large_values(
 def busy_machine(directory: Path, *, value: bytes = b"v", has_spare_space: bool = True) -> StateMachine:
     """A store of 3,000 keys that was just written at a high rate. 200 compacted records are due for removal."""
     machine = open_machine(directory, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=1)
-    machine.space_measured(has_spare=has_spare_space)
+    machine.upkeep.space_measured(has_spare=has_spare_space)
     apply(machine, *(put(b"old%d" % number, value) for number in range(3_000)))
     compact_now(machine)
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     write(machine, 200)
     compact_now(machine)
@@ -94,7 +95,7 @@ def test_under_many_writes_a_small_round_waits_until_it_covers_two_fifths_of_the
 
     while not machine.operation_counts.compacted:
         write(machine, 100)
-        machine.compact_when_idle()
+        machine.upkeep.when_idle()
         compact_now(machine)
 
     assert 1_800 < machine.revision - before < 3_500
@@ -105,11 +106,11 @@ def test_a_waiting_round_begins_soon_after_the_writes_end(tmp_path: Path) -> Non
     machine = busy_machine(tmp_path)
     pauses = 0
 
-    while machine.compact_before_job():
-        machine.compact_when_idle()
+    while machine.upkeep.before_job():
+        machine.upkeep.when_idle()
         pauses += 1
 
-    assert machine.removed_revision == machine.compact_revision
+    assert machine.swept_revision == machine.compact_revision
     assert BUSY_JOBS_MAX / 2 < pauses < 2 * BUSY_JOBS_MAX
     machine.close()
 
@@ -120,7 +121,7 @@ def test_a_round_stops_waiting_even_if_no_further_compaction_comes(tmp_path: Pat
     for _ in range(30):
         write(machine, 100)
 
-    assert machine.removed_revision == machine.compact_revision
+    assert machine.swept_revision == machine.compact_revision
     machine.close()
 
 
@@ -132,7 +133,7 @@ def test_a_physical_compaction_ends_the_wait_on_every_member_that_applies_it(tmp
     for _ in range(30):
         write(machine, 20)
 
-    assert machine.removed_revision == machine.compact_revision
+    assert machine.swept_revision == machine.compact_revision
     machine.close()
 
 
@@ -147,7 +148,7 @@ def test_a_round_does_not_wait_if_space_is_short_or_nothing_is_gained(
     for _ in range(30):
         write(machine, 20)
 
-    assert machine.removed_revision == machine.compact_revision
+    assert machine.swept_revision == machine.compact_revision
     machine.close()
 
 
@@ -156,10 +157,10 @@ def test_a_request_waits_for_at_most_one_slice_of_a_compaction(tmp_path: Path) -
     machine = open_machine(tmp_path, compact_records=SLICE)
     write(machine, 1_000)
     compact_now(machine)
-    while machine.removed_revision < machine.compact_revision:
-        before = machine.removed_revision
+    while machine.swept_revision < machine.compact_revision:
+        before = machine.swept_revision
         write(machine, 10)
-        assert machine.removed_revision - max(before, 0) <= SLICE
+        assert machine.swept_revision - max(before, 0) <= SLICE
     machine.close()
 
 
@@ -170,10 +171,10 @@ def test_writes_before_a_compaction_do_not_speed_it_up(tmp_path: Path) -> None:
         write(machine, 500)
     compact_now(machine)
 
-    machine.compact_before_job()
+    machine.upkeep.before_job()
 
-    assert machine.removed_revision <= SLICE + 1
-    assert machine.compact_due()
+    assert machine.swept_revision <= SLICE + 1
+    assert machine.upkeep.compact_due()
     machine.close()
 
 
@@ -183,10 +184,10 @@ def test_a_compaction_finishes_under_a_load_of_reads(tmp_path: Path) -> None:
     compact_now(machine)
 
     reads = 0
-    while machine.compact_before_job():
+    while machine.upkeep.before_job():
         reads += 1
 
-    assert machine.removed_revision == machine.compact_revision
+    assert machine.swept_revision == machine.compact_revision
     assert reads <= 1_000
     machine.close()
 
@@ -199,7 +200,7 @@ def test_removed_revisions_count_towards_the_next_commit(tmp_path: Path) -> None
     machine.commit()
 
     while not machine.commit_due():
-        assert machine.compact_some()
+        assert machine.upkeep.do_some()
 
     assert 600 < machine.operation_counts.compacted < 1_000
     machine.close()
@@ -209,16 +210,16 @@ def test_a_request_after_a_large_deletion_waits_for_one_slice_of_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(store, "DEFERRED_KEYS_MIN", 100)
-    monkeypatch.setattr("raftkv.state.machine.state_machine.DELETIONS_AT_A_TIME", 10)
+    monkeypatch.setattr("raftkv.state.machine.upkeep.DELETIONS_AT_A_TIME", 10)
     machine = open_machine(tmp_path, commit_interval_s=0.0)
     machine.apply([batch(1, *(put(b"k%03d" % number) for number in range(200)))])
-    machine.compact_before_job()
+    machine.upkeep.before_job()
     machine.commit()
 
     machine.apply([batch(2, delete(b"k", b"l"))])
     slices = 0
     while not machine.commit_due():
-        machine.compact_before_job()
+        machine.upkeep.before_job()
         slices += 1
     machine.commit()
 

@@ -90,7 +90,7 @@ def live_through(machine: StateMachine, path: Path, log: list[Entry], choose: ra
                 machine = crash_and_reopen(machine, path, compact_records=3)
             case 2 | 3:
                 for _ in range(choose.randrange(4)):
-                    machine.compact_some()
+                    machine.upkeep.do_some()
     return machine
 
 
@@ -121,10 +121,10 @@ def test_a_node_started_from_a_snapshot_has_the_same_state(tmp_path: Path, seed:
     log = random_log(seed + 100, 120)
     machine = open_machine(tmp_path / "one", compact_records=3)
     machine.apply(log[:70])
-    machine.compact_some()
+    machine.upkeep.do_some()
     meta = machine.prepare_snapshot()(tmp_path / "snapshot")
     machine.apply(log[70:])
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     other = open_machine(tmp_path / "two", compact_records=5)
 
@@ -133,7 +133,7 @@ def test_a_node_started_from_a_snapshot_has_the_same_state(tmp_path: Path, seed:
 
     assert other.hash_kv() == machine.hash_kv()
     assert leases_of(other) == leases_of(machine)
-    other.compact_some()
+    other.upkeep.do_some()
     other.commit()
     other = crash_and_reopen(other, tmp_path / "two")
     assert other.hash_kv() == machine.hash_kv()

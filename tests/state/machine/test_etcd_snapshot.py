@@ -16,7 +16,6 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.machine.bbolt_file import BboltFile
 from raftkv.state.machine.config import StoreLimits
 from raftkv.state.machine.etcd_snapshot import convert_etcd_snapshot
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.store import Store
 from tests.state.machine.bbolt_writer import PAGE_BYTES, bbolt, etcd_buckets, revision, version
 from tests.support import memory_directory
@@ -67,7 +66,7 @@ def test_an_altered_file_is_refused_in_one_line_or_becomes_a_sound_state(changes
             refusal = str(error)
         else:
             with closing(store):
-                while compact_some(store, records=2):
+                while store.compactor.compact_some(records=2):
                     store.commit()
             return
     assert refusal.startswith(str(directory / "etcd.db"))

@@ -61,11 +61,11 @@ def test_a_database_map_that_fills_during_compaction_loses_nothing(tmp_path: Pat
     apply(machine, compact(machine.revision))
     expected = machine.hash_kv()
 
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     machine.commit()
 
-    assert machine.removed_revision == machine.compact_revision
+    assert machine.swept_revision == machine.compact_revision
     assert machine.hash_kv() == expected
     machine.close()
 

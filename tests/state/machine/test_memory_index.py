@@ -33,7 +33,7 @@ def filled(path: Path, version: int = MEMORY_INDEX, **limits) -> StateMachine:
 
 
 def settled(machine: StateMachine) -> StateMachine:
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     machine.commit()
     return machine
@@ -55,7 +55,7 @@ def test_the_move_overtakes_writes_and_reports_its_progress(
         for number in range(20):
             for machine in (moving, staying):
                 apply(machine, *(put(b"k%d" % (number * key)) for key in range(10)))
-                machine.compact_before_job()
+                machine.upkeep.before_job()
             assert moving.hash_kv() == staying.hash_kv()
 
     assert (moving.has_memory_index, staying.has_memory_index) == (True, False)
@@ -111,7 +111,7 @@ def test_a_disk_that_is_too_full_for_a_new_index_ends_the_state_machine(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     machine = settled(filled(tmp_path))
-    old, expected = machine._store.environment.memory, everything(machine)
+    old, expected = machine._store.environment.index, everything(machine)
     with monkeypatch.context() as patch:
         patch.setattr(Path, "unlink", no_space)
         with pytest.raises(StorageError, match="cannot create the index") as raised:
@@ -157,7 +157,7 @@ def test_puts_on_random_keys_write_little_more_than_their_values(tmp_path: Path)
         apply(machine, *(put(b"k%d" % rng.randrange(5_000), bytes(256)) for _ in range(500)))
         if number % 20 == 19:
             apply(machine, compact(machine.revision))
-        machine.compact_before_job()
+        machine.upkeep.before_job()
         machine.commit()
 
     assert machine.operation_counts.compacted > 10_000

@@ -285,7 +285,7 @@ def test_sessions_that_expire_together_are_unknown_at_once_and_removed_in_slices
     answers = apply(machine, *(numbered(put(b"a"), session, 1) for session in (*expired, alive)))
     slices = 0
     while not machine.commit_due():
-        machine.compact_before_job()
+        machine.upkeep.before_job()
         slices += 1
     machine.commit()
     machine = crash_and_reopen(machine, tmp_path)

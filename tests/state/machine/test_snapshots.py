@@ -30,7 +30,7 @@ def filled(path: Path, count: int = 50) -> StateMachine:
 def test_a_snapshot_contains_the_whole_state(tmp_path: Path) -> None:
     machine = filled(tmp_path / "one")
     apply(machine, compact(30))
-    machine.compact_some()
+    machine.upkeep.do_some()
     other = open_machine(tmp_path / "two")
     apply(other, put(b"old"))
 

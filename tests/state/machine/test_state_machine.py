@@ -384,13 +384,13 @@ def test_unused_pages_at_the_end_do_not_make_a_state_file_look_truncated(tmp_pat
     machine = open_machine(tmp_path)
     apply(machine, *[put(b"a", b"x" * 1_000_000) for _ in range(5)], delete(b"a"))
     apply(machine, compact(machine.revision))
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     machine = crash_and_reopen(machine, tmp_path)
     assert machine.applied_index == 0
     apply(machine, *[put(b"a", b"x" * 1_000_000) for _ in range(5)], delete(b"a"))
     apply(machine, compact(machine.revision))
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     machine.commit()
 
@@ -407,5 +407,5 @@ def test_a_compaction_at_revision_zero_leaves_nothing_to_remove(tmp_path: Path) 
     apply(machine, compact(0))
 
     assert machine.compact_revision == 0
-    assert not machine.compact_due()
+    assert not machine.upkeep.compact_due()
     machine.close()

@@ -17,7 +17,6 @@ from raftkv.errors import COMPACTED, Code, RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, validate
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
@@ -302,7 +301,7 @@ def test_random_operations_on_the_store_get_etcds_answers(oracle: Oracle, tmp_pa
         )
         operations.revision = ours.store.revision
         if count % 40 == 0:
-            compact_some(ours.store, records=13)
+            ours.store.compactor.compact_some(records=13)
         if count % 100 == 0:
             ours.store.commit()
     ours.store.close()

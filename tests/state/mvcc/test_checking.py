@@ -55,7 +55,7 @@ def written(path: Path, *, seed: int = 3, rounds: int = 40, **limits: int) -> St
             apply(machine, revoke(lease))
         if rng.random() < 0.2:
             apply(machine, compact(rng.randrange(max(1, machine.compact_revision + 1), machine.revision)))
-        machine.compact_some()
+        machine.upkeep.do_some()
         if rng.random() < 0.5:
             machine.commit()
     return machine

@@ -9,9 +9,10 @@ import pytest
 
 from raftkv.errors import Compacted, FutureRevision
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.state.mvcc import commands, compaction, compaction_round, compaction_scan
+from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.checking import check_state
-from raftkv.state.mvcc.compaction import SLICE_BYTES, compact_some
+from raftkv.state.mvcc.compaction import compactor, rounds, scan
+from raftkv.state.mvcc.compaction.compactor import SLICE_BYTES
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.schema import VERSION
@@ -36,7 +37,9 @@ def compact(store: Store, revision: int) -> None:
 def records(store: Store) -> tuple[int, int]:
     """The number of values and of index entries on disk."""
     environment = store.environment
-    return store.txn.stat(environment.revisions)["entries"], store.index_txn.stat(environment.index)["entries"]
+    return store.txn.stat(environment.revisions)["entries"], store.index_txn.stat(environment.index.short_keys)[
+        "entries"
+    ]
 
 
 def test_compaction_keeps_one_version_of_each_existing_key(tmp_path: Path) -> None:
@@ -48,11 +51,11 @@ def test_compaction_keeps_one_version_of_each_existing_key(tmp_path: Path) -> No
     put(store, b"k4")
     compact(store, store.revision)
 
-    while compact_some(store, records=7):
+    while store.compactor.compact_some(records=7):
         pass
 
     assert records(store) == (9, 9)
-    assert store.removed_revision == store.compact_revision
+    assert store.compactor.removed_revision == store.compact_revision
     store.close()
 
 
@@ -63,15 +66,15 @@ def test_compaction_keeps_newer_revisions(tmp_path: Path) -> None:
     delete(store, b"a")
     compact(store, 6)
 
-    assert not compact_some(store, records=100)
+    assert not store.compactor.compact_some(records=100)
 
     assert records(store) == (7, 7)  # Revision 6, which a read at 6 sees, to 12.
     compact(store, 12)
-    compact_some(store, records=100)
+    store.compactor.compact_some(records=100)
     assert records(store) == (1, 1)  # The deletion, with which a watch may start.
     put(store, b"b")
     compact(store, 13)
-    compact_some(store, records=100)
+    store.compactor.compact_some(records=100)
     assert records(store) == (1, 1)
     store.close()
 
@@ -91,7 +94,7 @@ def test_changes_of_the_compact_revision_stay_until_the_next_compaction(
     emptied = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=b"a", range_end=b"d"))
     apply_txn(store, rpc.TxnRequest(success=[emptied, replaced]), wanted=False)
     compact(store, 5)
-    while compact_some(store, records=size):
+    while store.compactor.compact_some(records=size):
         pass
     assert records(store) == (4, 4)
 
@@ -101,7 +104,7 @@ def test_changes_of_the_compact_revision_stay_until_the_next_compaction(
         store.close()
         store = Store(tmp_path, map_bytes=MAP_BYTES)
     compact(store, 6)
-    while compact_some(store, records=size):
+    while store.compactor.compact_some(records=size):
         pass
 
     assert records(store) == (2, 2)
@@ -113,15 +116,15 @@ def test_compaction_continues_after_a_restart(tmp_path: Path) -> None:
     for _ in range(100):
         put(store, b"a")
     compact(store, 101)
-    assert compact_some(store, records=30)
+    assert store.compactor.compact_some(records=30)
     store.commit()
-    assert compact_some(store, records=30)  # This slice is lost.
+    assert store.compactor.compact_some(records=30)  # This slice is lost.
     store.close()
 
     store = Store(tmp_path, map_bytes=MAP_BYTES)
-    assert store.removed_revision == 30
+    assert store.compactor.removed_revision == 30
     assert records(store) == (71, 71)
-    while compact_some(store, records=30):
+    while store.compactor.compact_some(records=30):
         pass
     assert records(store) == (1, 1)
     store.close()
@@ -136,7 +139,7 @@ def test_a_huge_revision_is_removed_in_slices(tmp_path: Path) -> None:
     expected = hash_now(store, 0)
     slices = 0
 
-    while compact_some(store, records=100):
+    while store.compactor.compact_some(records=100):
         slices += 1
         assert hash_now(store, 0) == expected
 
@@ -144,7 +147,7 @@ def test_a_huge_revision_is_removed_in_slices(tmp_path: Path) -> None:
     assert records(store) == (1000, 1000)
     put(store, b"x")
     compact(store, store.revision)
-    while compact_some(store, records=100):
+    while store.compactor.compact_some(records=100):
         assert hash_now(store, 0) == hash_now(store, 0)
     assert records(store) == (1, 1)
     store.close()
@@ -154,7 +157,7 @@ def stored(store: Store) -> list[list[tuple[bytes, bytes]]]:
     """All entries of the index, and all values."""
     environment = store.environment
     values = list(store.txn.cursor(environment.revisions))
-    return [list(store.index_txn.cursor(environment.index)), values]
+    return [list(store.index_txn.cursor(environment.index.short_keys)), values]
 
 
 def live_through(store: Store) -> None:
@@ -179,7 +182,7 @@ def test_compaction_in_slices_of_any_size_has_the_same_result(tmp_path: Path) ->
         store = Store(tmp_path / f"{size}", map_bytes=MAP_BYTES)
         live_through(store)
         expected = hash_now(store, 0)
-        while compact_some(store, records=size):
+        while store.compactor.compact_some(records=size):
             if size > 1:
                 store.commit()
         store.commit()
@@ -200,21 +203,21 @@ def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, round_records: int, scans: bool
 ) -> None:
     """With the index in memory, a restart brings back the versions whose values the sweep had not reached."""
-    monkeypatch.setattr(compaction, "ROUND_RECORDS", round_records)
-    monkeypatch.setattr(compaction_round, "RUN_KEYS", 5)
-    monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", 1000 if scans else -1000)
+    monkeypatch.setattr(compactor, "ROUND_RECORDS", round_records)
+    monkeypatch.setattr(rounds, "RUN_KEYS", 5)
+    monkeypatch.setattr(scan, "ENTRIES_PER_RECORD", 1000 if scans else -1000)
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     live_through(store)
     store.commit()
     expected = hash_now(store, 0)
-    while compact_some(store, records=100):
+    while store.compactor.compact_some(records=100):
         pass
     remaining = stored(store)
     store.abort()
     assert not store.move_index(records=1000)
     restarts = 0
 
-    while compact_some(store, records=2):
+    while store.compactor.compact_some(records=2):
         if store.operation_counts.compacted:
             store.commit()
             store.close()
@@ -231,11 +234,11 @@ def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
 def test_a_scan_beside_writes_and_compactions_leaves_the_same_records_as_a_walk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    monkeypatch.setattr(compaction, "ROUND_RECORDS", 10 + 20 * seed)
-    monkeypatch.setattr(compaction_scan, "ROUND_RECORDS", 100)
+    monkeypatch.setattr(compactor, "ROUND_RECORDS", 10 + 20 * seed)
+    monkeypatch.setattr(scan, "ROUND_RECORDS", 100)
     left = []
     for entries_per_record in (-1000, 1000):
-        monkeypatch.setattr(compaction_scan, "ENTRIES_PER_RECORD", entries_per_record)
+        monkeypatch.setattr(scan, "ENTRIES_PER_RECORD", entries_per_record)
         rng, directory = random.Random(seed), tmp_path / f"{entries_per_record}"
         directory.mkdir()
         store = Store(directory, map_bytes=MAP_BYTES)
@@ -247,11 +250,11 @@ def test_a_scan_beside_writes_and_compactions_leaves_the_same_records_as_a_walk(
                 delete(store, b"k1", b"k2")
             if rng.random() < 0.05 and store.revision > max(1, store.compact_revision):
                 compact(store, rng.randint(max(1, store.compact_revision + 1), store.revision))
-            compact_some(store, records=rng.randint(1, 3))
+            store.compactor.compact_some(records=rng.randint(1, 3))
             hashes += [hash_now(store, 0)] if number % 10 == 0 else []
         put(store, b"last")
         compact(store, store.revision)
-        while compact_some(store, records=5):
+        while store.compactor.compact_some(records=5):
             pass
         left.append((hashes, stored(store)))
         store.commit()
@@ -271,7 +274,7 @@ def test_the_work_of_a_compaction_depends_on_the_writes_since_the_last_one(
         store.put_each([(b"k%d" % number, b"v", 0) for number in range(count)])
         compact(store, store.revision)
         slices = 1
-        while compact_some(store, records=100):
+        while store.compactor.compact_some(records=100):
             slices += 1
 
     assert slices <= slices_max
@@ -291,9 +294,9 @@ def test_a_round_with_most_records_scans_the_index_however_few_revisions_they_ha
         store.end_write()
     compact(store, store.revision)
 
-    compact_some(store, records=10)
+    store.compactor.compact_some(records=10)
 
-    assert store.round.scan.entries_per_record == 1
+    assert store.compactor.round.scan.entries_per_record == 1
     store.close()
 
 
@@ -304,7 +307,7 @@ def test_a_compaction_slice_is_shorter_if_values_are_large(tmp_path: Path) -> No
     compact(store, store.revision)
     slices = 1
 
-    while compact_some(store, records=100):
+    while store.compactor.compact_some(records=100):
         slices += 1
 
     assert slices == 6
@@ -317,11 +320,11 @@ def test_a_missing_last_version_stops_the_compaction(tmp_path: Path) -> None:
     for _ in range(4):
         put(store, b"a")
     (missing,) = (packed for _, packed in stored(store)[0] if VERSION.unpack(packed)[0] == 4)
-    store.txn.delete(b"a", missing, db=store.environment.index)
+    store.txn.delete(b"a", missing, db=store.environment.index.short_keys)
     compact(store, 4)
 
     with pytest.raises(AssertionError):
-        compact_some(store, records=100)
+        store.compactor.compact_some(records=100)
 
     store.close()
 
@@ -334,7 +337,7 @@ def test_database_pages_freed_by_compaction_are_reused(tmp_path: Path) -> None:
         for number in range(2000):
             put(store, b"k%d" % (number % 50))
         compact(store, store.revision)
-        while compact_some(store, records=500):
+        while store.compactor.compact_some(records=500):
             pass
         store.commit()
         sizes.append(store.environment.file_bytes)
@@ -367,7 +370,7 @@ def test_the_hash_at_the_compact_revision_stays_the_same_during_writes_and_remov
     put(store, b"a", b"later")
 
     assert hash_now(store, expected.revision) == expected
-    while compact_some(store, records=1):
+    while store.compactor.compact_some(records=1):
         assert hash_now(store, expected.revision) == expected
     assert hash_now(store, expected.revision) == expected
     with pytest.raises(Compacted):

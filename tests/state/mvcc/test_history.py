@@ -13,7 +13,6 @@ import pytest
 from raftkv.errors import CorruptionError
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.state.mvcc import bulk_deletions, commands
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.history import ChangeReader, ChangeSlice
 from raftkv.state.mvcc.schema import REVISION
 from raftkv.state.mvcc.store import Store
@@ -39,7 +38,7 @@ def delete(store: Store, key: bytes, end: bytes = b"") -> None:
 
 def compact(store: Store, revision: int) -> None:
     commands.compact(store, rpc_pb2.CompactionRequest(revision=revision), wanted=False)
-    while compact_some(store, records=100):
+    while store.compactor.compact_some(records=100):
         pass
 
 
@@ -169,7 +168,8 @@ def test_a_live_reader_skips_a_large_deletion_and_reports_its_key_ranges(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", 3)
-    live = store.history_reader = ChangeReader(5, is_live=True)
+    live = ChangeReader(5, is_live=True)
+    store.compactor.keep_history_for(live)
     for key in (b"b", b"c", b"d"):
         put(store, key)
     delete(store, b"b", b"e")  # 5
@@ -183,15 +183,16 @@ def test_a_live_reader_skips_a_large_deletion_and_reports_its_key_ranges(
     assert seen(read(store, live)) == [(6, b"a", True)]
     assert seen(read(store, passed.reader)) == [(5, b"b", False), (5, b"c", False), (5, b"d", False), (6, b"a", True)]
     passed.reader.close()
-    compact_some(store, records=100)
-    assert store.removed_revision == 6
+    store.compactor.compact_some(records=100)
+    assert store.compactor.removed_revision == 6
 
 
 def test_a_skipped_deletion_is_reported_with_the_other_keys_of_its_txn(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", 2)
-    live = store.history_reader = ChangeReader(4, is_live=True)
+    live = ChangeReader(4, is_live=True)
+    store.compactor.keep_history_for(live)
     put(store, b"b")
     put(store, b"c")
     operations = [
@@ -222,7 +223,7 @@ def test_a_live_reader_detects_that_compaction_has_removed_some_changes_of_its_n
     delete(store, b"a", b"c")  # 4: two keys
     put(store, b"c")
     commands.compact(store, rpc_pb2.CompactionRequest(revision=5), wanted=False)
-    compact_some(store, records=3)
+    store.compactor.compact_some(records=3)
 
     found = read(store, ChangeReader(4, is_live=True))
 

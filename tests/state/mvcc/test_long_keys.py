@@ -125,7 +125,7 @@ def test_compaction_removes_deleted_long_keys(tmp_path: Path) -> None:
     apply(machine, put(LONG), put(LONG), put(b"short"), delete(LONG, b"\0"))
     apply(machine, put(b"x"), delete(b"x"))
     apply(machine, compact(machine.revision, physical=True))
-    while machine.compact_some():
+    while machine.upkeep.do_some():
         pass
     machine.close()
 

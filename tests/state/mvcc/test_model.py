@@ -16,7 +16,6 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from raftkv.errors import Compacted
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, creation_order, store
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.hashing import hash_now
 from raftkv.state.mvcc.long_keys import PIECE_BYTES
 from raftkv.state.mvcc.reading import read_range, read_range_slices
@@ -90,12 +89,12 @@ class StoreAgainstModel(RuleBasedStateMachine):
     @rule(records=st.integers(1, 5))
     def remove_some_before_deletions_are_written(self, records: int) -> None:
         if not self.store.is_moving_index:
-            compact_some(self.store, records=records)
+            self.store.compactor.compact_some(records=records)
 
     @rule(records=st.sampled_from([1, 3, 1000]))
     def move_index(self, records: int) -> None:
         before = hash_now(self.store, 0)
-        if not self.store.has_memory_index and not self.store.move_index(records=records):
+        if not self.store.environment.has_memory_index and not self.store.move_index(records=records):
             self.commit()
         assert hash_now(self.store, 0) == before
 
@@ -195,7 +194,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
     def revisions_agree(self) -> None:
         assert self.store.revision == self.model.revision
         assert self.store.compact_revision == self.model.compact_revision
-        assert self.store.removed_revision <= max(0, self.store.compact_revision)
+        assert self.store.compactor.removed_revision <= max(0, self.store.compact_revision)
 
 
 TestStoreAgainstModel = StoreAgainstModel.TestCase

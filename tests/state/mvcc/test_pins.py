@@ -24,11 +24,11 @@ def compacted(tmp_path: Path) -> Iterator[Store]:
 
 
 def test_compaction_stops_at_the_oldest_pinned_revision(compacted: Store) -> None:
-    with compacted.pinned(4):
-        with compacted.pinned(3), compacted.pinned(3):
-            assert compacted.removable_revision == 3
-        assert compacted.removable_revision == 4
-    assert compacted.removable_revision == 5
+    with compacted.compactor.pinned(4):
+        with compacted.compactor.pinned(3), compacted.compactor.pinned(3):
+            assert compacted.compactor.removable_revision == 3
+        assert compacted.compactor.removable_revision == 4
+    assert compacted.compactor.removable_revision == 5
 
 
 class Interrupted(int):
@@ -49,12 +49,12 @@ def test_a_pin_released_while_another_is_set_does_not_stay(compacted: Store) -> 
     its revision until the next restart.
     """
     dropped = ExitStack()
-    dropped.enter_context(compacted.pinned(3))
+    dropped.enter_context(compacted.compactor.pinned(3))
     revision = Interrupted(3)
     revision.turn = dropped.close
 
-    with compacted.pinned(revision):
+    with compacted.compactor.pinned(revision):
         dropped.close()
-        assert compacted.removable_revision == 3
+        assert compacted.compactor.removable_revision == 3
 
-    assert compacted.removable_revision == 5
+    assert compacted.compactor.removable_revision == 5

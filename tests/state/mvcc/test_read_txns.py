@@ -10,7 +10,6 @@ import pytest
 from raftkv.errors import Compacted, FutureRevision, RequestError, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, work_limit
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.read_txns import read_txn_slices
 from raftkv.state.mvcc.store import Store
 from tests.state.mvcc.support import apply_delete, apply_txn
@@ -41,7 +40,7 @@ def change_everything(store: Store) -> None:
         put(store, b"k%02d" % number, b"later")
     apply_delete(store, rpc.DeleteRangeRequest(key=b"k05", range_end=b"k08"), wanted=False)
     commands.compact(store, rpc.CompactionRequest(revision=store.revision), wanted=False)
-    while compact_some(store, records=3):
+    while store.compactor.compact_some(records=3):
         pass
     store.commit()
 

@@ -12,7 +12,6 @@ import pytest
 from raftkv.errors import Compacted, FutureRevision
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, reading
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.reading import SLICE_BYTES, read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
 from tests.state.mvcc.support import apply_delete
@@ -34,7 +33,7 @@ def put(store: Store, key: bytes, value: bytes = b"v") -> None:
 
 def compact_all(store: Store) -> None:
     commands.compact(store, rpc.CompactionRequest(revision=store.revision), wanted=False)
-    while compact_some(store, records=3):
+    while store.compactor.compact_some(records=3):
         pass
 
 
@@ -75,12 +74,12 @@ def test_compaction_removes_a_revision_after_its_reader_has_ended(store: Store) 
     put(store, b"a", b"2")
 
     compact_all(store)
-    assert store.removed_revision == 3
+    assert store.compactor.removed_revision == 3
     pieces.close()
-    compact_all_again = compact_some(store, records=100)
+    compact_all_again = store.compactor.compact_some(records=100)
 
     assert not compact_all_again
-    assert store.removed_revision == store.compact_revision == 4
+    assert store.compactor.removed_revision == store.compact_revision == 4
 
 
 def test_a_reader_whose_revision_was_compacted_raises_an_error(store: Store) -> None:

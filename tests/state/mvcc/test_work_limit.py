@@ -13,7 +13,6 @@ import pytest
 from raftkv.errors import TOO_MANY_REQUESTS, InvalidArgument, Outcome, RequestError, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands, work_limit
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowance, Allowances
 from tests.state.mvcc.support import apply_delete, apply_txn
@@ -148,7 +147,7 @@ def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
                 apply_delete(store, rpc.DeleteRangeRequest(key=key), wanted=False)
         store.compact_to(rng.randrange(1, store.revision + 1))
         if removed:
-            compact_some(store, records=removed)
+            store.compactor.compact_some(records=removed)
         work = Allowance()
         for target in [rpc.Compare.VALUE, rpc.Compare.VERSION] * 5:
             start, end = sorted(b"%02d" % rng.randrange(41) for _ in range(2))
@@ -227,7 +226,7 @@ def test_a_long_key_at_the_end_of_a_slice_counts_towards_the_work_limit(
         store.compact_to(store.revision)
         apply_delete(store, rpc.DeleteRangeRequest(key=keys[4]), wanted=False)
         if is_removed:
-            compact_some(store, records=100)
+            store.compactor.compact_some(records=100)
         work = Allowance()
         work.select(store, b"0", b"1")
         counts.append(work.left)

@@ -9,7 +9,6 @@ from functools import partial
 
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.state.mvcc import commands
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import Budget, Hub, Outbox, WatchLimits
@@ -63,7 +62,8 @@ class Driver:
         self._arriving: deque[Callable[[], None]] = deque()
 
     def _read_on(self) -> None:
-        self._live = self.store.history_reader = ChangeReader(self.store.revision + 1, is_live=True)
+        self._live = ChangeReader(self.store.revision + 1, is_live=True)
+        self.store.compactor.keep_history_for(self._live)
 
     # Clients
 
@@ -116,9 +116,9 @@ class Driver:
     def compact(self, revision: int, *, physically: bool = True, is_installed: bool = False) -> None:
         """With `is_installed` as in a snapshot, which keeps nothing for watches that are behind."""
         if is_installed:
-            self.store.history_reader = None
+            self.store.compactor.keep_history_for(None)
         commands.compact(self.store, rpc_pb2.CompactionRequest(revision=revision), wanted=False)
-        while physically and compact_some(self.store, records=100):
+        while physically and self.store.compactor.compact_some(records=100):
             pass
 
     # Work

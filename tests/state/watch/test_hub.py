@@ -11,7 +11,6 @@ import pytest
 
 from raftkv.pb import rpc_pb2
 from raftkv.state.mvcc import bulk_deletions
-from raftkv.state.mvcc.compaction import compact_some
 from raftkv.state.mvcc.history import Change
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import WatchLimits, responses
@@ -218,14 +217,14 @@ def test_a_compaction_does_not_cancel_watches_with_pending_events(driver: Driver
         if number == 1:
             driver.read_live()
     driver.compact(6)
-    assert driver.store.removed_revision < 4
+    assert driver.store.compactor.removed_revision < 4
     driver.settle(client)
-    assert not compact_some(driver.store, records=100)
+    assert not driver.store.compactor.compact_some(records=100)
 
     assert client.events(0) == driver.log
     events = [event for response in client.read for event in response.events]
     assert [event.prev_kv.value for event in events] == [b"", b"0", b"1", b"2", b"3"]
-    assert driver.store.removed_revision == 6
+    assert driver.store.compactor.removed_revision == 6
 
 
 def test_events_buffered_for_a_client_that_does_not_read_are_limited(store: Store) -> None:

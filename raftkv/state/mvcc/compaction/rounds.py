@@ -27,7 +27,7 @@ _GROUP_BYTES: Final = 7
 
 @dataclass(slots=True)
 class Scan:
-    """A scan of the index (`compaction_scan`) for the records up to `last_revision`."""
+    """A scan of the index (`scan`) for the records up to `last_revision`."""
 
     last_revision: int
     entries_per_record: float

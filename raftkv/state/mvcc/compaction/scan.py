@@ -9,14 +9,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from itertools import islice, pairwise, repeat
 from statistics import fmean
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
 import lmdb
 
-from raftkv.state.mvcc.compaction_round import OBSOLETE, ROUND_RECORDS, Round, Scan
+from raftkv.state.mvcc.compaction.rounds import OBSOLETE, ROUND_RECORDS, Round, Scan
 from raftkv.state.mvcc.schema import REVISION, TOMBSTONE, VERSION_COUNT
-from raftkv.state.mvcc.store import Store
+
+if TYPE_CHECKING:
+    from raftkv.state.mvcc.store import Store
 
 ENTRIES_PER_RECORD: Final = 8
 BYTES_PER_ENTRY: Final = 256
@@ -48,9 +50,9 @@ class Extent:
     """Whether the average value fills a page."""
 
 
-def extent_from(store: Store, start: bytes) -> Extent | None:
-    """Describe the records that compaction may remove from `start` on. Returns None if there are none."""
-    cursor, last = store.revisions_cursor, store.removable_revision
+def extent_from(store: Store, start: bytes, last: int) -> Extent | None:
+    """Describe the records from `start` to the revision `last`. Returns None if there are none."""
+    cursor = store.revisions_cursor
     if not cursor.set_range(start) or (first := REVISION.unpack(cursor.key())[0]) > last:
         return None
     revisions = last - first + 1
@@ -70,10 +72,10 @@ def _changes_of(cursor: lmdb.Cursor[bytes], main: int) -> int:
     return int(sub) + 1 if found == main else 1
 
 
-def plan_scan(store: Store, work: Round, start: bytes) -> None:
-    """Give a new round a scan for the records from `start` on, unless a walk is faster, or there are long keys."""
+def plan_scan(store: Store, work: Round, start: bytes, last: int) -> None:
+    """Give a new round a scan for the records from `start` to `last`, unless a walk is faster, or keys are long."""
     long = store.long_keys
-    if (long is not None and long.index.cursor.first()) or (due := extent_from(store, start)) is None:
+    if (long is not None and long.index.cursor.first()) or (due := extent_from(store, start, last)) is None:
         return
     share = min(1.0, ROUND_RECORDS / due.records)
     entries_per_record = due.entries / (share * due.records)
@@ -107,7 +109,7 @@ def scan_some(store: Store, work: Round, records: int) -> float:
     ]
     if obsolete:
         keys, versions = zip(*obsolete, strict=True)
-        are_gone = all(map(store.index_txn.delete, keys, versions, repeat(store.environment.index)))
+        are_gone = all(map(store.index_txn.delete, keys, versions, repeat(store.environment.index.short_keys)))
         assert are_gone, f"an entry from {keys[0]!r} on is not in the index"
         work.add_values([_pack_obsolete(packed, crc32(key + packed)) for key, packed in obsolete])
         work.weight += len(obsolete)

@@ -1,0 +1,154 @@
+"""Schedules the work that the state machine defers, in slices between the jobs of the apply thread.
+
+In the order of their priority, the slices delete expired sessions and write the tombstones of large deletions, move the
+index into memory, and remove compacted records. None of them changes the result of a read or of a log entry, so each
+member follows its own schedule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, TypeVar
+
+from raftkv.state.machine.compaction_pace import CompactionPace
+from raftkv.state.machine.config import StoreLimits
+from raftkv.state.machine.records import Records, delete_expired_sessions
+from raftkv.state.machine.unflushed import Unflushed
+from raftkv.state.mvcc.lmdb_library import lmdb_errors
+from raftkv.state.mvcc.store import DELETIONS_AT_A_TIME, Store
+
+_T = TypeVar("_T")
+
+MOVE_FACTOR = 5
+"""A slice of the index's move has this many times the records of a slice of compaction, so it overtakes the writes."""
+
+
+class RetryWhenFull(Protocol):
+    """Calls `step`, and calls it again if LMDB's map had to grow. `what` names the step in errors."""
+
+    def __call__(self, what: str, step: Callable[[], _T]) -> _T: ...
+
+
+class Upkeep:
+    """Decides which slice of deferred work comes next, and when. It belongs to the thread of the state machine."""
+
+    def __init__(
+        self,
+        store: Store,
+        limits: StoreLimits,
+        unflushed: Unflushed,
+        *,
+        current_records: Callable[[], Records],
+        retry_when_full: RetryWhenFull,
+        on_index_moved: Callable[[], None],
+    ) -> None:
+        """The records are replaced whenever the state is loaded, even during a retry. `on_index_moved` must commit."""
+        self._store = store
+        self._compactor = store.compactor
+        self._limits = limits
+        self._unflushed = unflushed
+        self._records = current_records
+        self._retry_when_full = retry_when_full
+        self._on_index_moved = on_index_moved
+        self._pace = CompactionPace(limits.compact_records)
+        self._round_after: int | None = None
+        self._round_begins_at = 0
+        """The round of compaction after the swept revision `_round_after` may wait until this `records_written`."""
+        self._written_last = 0
+        self._has_spare_space = False
+
+    def applied(self, records: int, size_bytes: int) -> None:
+        """Report that log entries of this total size have written this number of records."""
+        self._written_last = records
+        self._pace.wrote(records, size_bytes)
+
+    def space_measured(self, *, has_spare: bool) -> None:
+        """Report whether there is so much space that compacted records may wait. Any thread may call this."""
+        self._has_spare_space = has_spare
+
+    @property
+    def has_deferred(self) -> bool:
+        """Whether there are expired sessions or deferred deletions, which a commit would have to finish at once."""
+        return self._records().sessions.has_expired or bool(self._store.deferred_deletions)
+
+    def compact_due(self) -> bool:
+        """Whether the database contains compacted records that can be removed now, or its index must move first."""
+        return self._is_move_due or self._compactor.is_due()
+
+    @property
+    def _is_move_due(self) -> bool:
+        is_moved = self._store.environment.has_memory_index
+        return not is_moved and self._records().cluster_version >= self._limits.memory_index_from
+
+    def do_some(self) -> bool:
+        """Process some expired sessions and deferred deletions or, if there are none, remove some compacted records.
+        Returns whether there might be more to do. After a crash, uncommitted removals are repeated.
+        """
+        if self.has_deferred:
+            self.do_deferred()
+            return True
+        return self._compact_slice()
+
+    def before_job(self) -> bool:
+        """Process some deferred deletions and expired sessions, and remove the compacted records that are overdue
+        (`compaction_pace`). Returns whether work remains that the thread can do when it is idle.
+        """
+        self.do_deferred()
+        self._pace.before_job(self._paced_slice, is_compacted=self._should_compact())
+        return self.compact_due() or self.has_deferred
+
+    def when_idle(self) -> None:
+        """Like `do_some`, unless the next round waits, because this is only a short pause between many writes."""
+        if self.has_deferred or self._should_compact():
+            self.do_some()
+
+    def _paced_slice(self) -> bool:
+        return self._compact_slice() and self._should_compact()
+
+    def _should_compact(self) -> bool:
+        return self.compact_due() and not self._round_waits()
+
+    def _round_waits(self) -> bool:
+        """Return whether the round that is due should wait for further compactions (`compaction_pace`)."""
+        store, compactor = self._store, self._compactor
+        if not (self._pace.is_busy and self._has_spare_space and compactor.may_wait()):
+            return False
+        if self._round_after != compactor.swept_revision:
+            self._round_after = compactor.swept_revision
+            with lmdb_errors("compact"):
+                self._round_begins_at = store.records_written + compactor.records_to_wait()
+        return store.records_written < self._round_begins_at
+
+    def _compact_slice(self) -> bool:
+        if not self.compact_due():
+            return False
+        records = self._limits.compact_records
+        if self._is_move_due:
+            self._pace.looked_at(records)
+            self._move_index(MOVE_FACTOR * records)
+            return True
+        pages_before, work_before = self._compactor.pages_swept, self._compactor.work_done
+        has_more = self._retry_when_full("compact", lambda: self._compactor.compact_some(records=records))
+        self._unflushed.note_change(pages=self._compactor.pages_swept - pages_before)
+        self._pace.looked_at(self._compactor.work_done - work_before)
+        return has_more
+
+    def _move_index(self, records: int) -> None:
+        if self.has_deferred:
+            return  # The move and its commit would have to finish the deferred work at once.
+        if not self._retry_when_full("move the index", lambda: self._store.move_index(records=records)):
+            self._unflushed.note_change()
+            self._on_index_moved()
+
+    def do_deferred(self) -> None:
+        """Delete some expired sessions, and write some tombstones of deferred deletions. There can be very many."""
+        if self._records().sessions.has_expired:
+            self._retry_when_full("expire", lambda: delete_expired_sessions(self._store, self._records()))
+        if self._store.deferred_deletions:
+            # Write more tombstones than the last log entries have written records. Otherwise, the number of waiting
+            # tombstones could grow without end.
+            count = DELETIONS_AT_A_TIME + 2 * self._written_last
+            written = self._retry_when_full("delete", lambda: self._store.write_deferred(count))
+            self._pace.wrote(written)
+            self._unflushed.note_change(written)
+        self._written_last = 0
