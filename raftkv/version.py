@@ -53,7 +53,7 @@ def learners_max(cluster_version: int) -> int:
 
 
 def etcd_cluster_version(cluster_version: int) -> str:
-    """Return the etcd version that all members support. Older releases of raftkv report `3.4`."""
+    """Return the etcd version that all members support. Releases 0.1 and 0.2 report `3.4`."""
     return "3.7" if cluster_version >= ETCD_3_7 else "3.4"
 
 

@@ -172,7 +172,7 @@ class Home:
 
     def _has_alias(self, alias: Path) -> bool:
         """Return whether `alias` belongs to this user and leads to this directory. If the directory is a copy, `alias`
-        leads to the original instead. A real directory at `alias` is accepted too, because older versions of raftkv put
+        leads to the original instead. A real directory at `alias` is accepted too, because release 0.3 put
         the sockets there.
         """
         try:

@@ -358,7 +358,7 @@ class Supervisor:
 
     def _compare_settings(self) -> None:
         """Warn if the member was started with other settings. This is no error, because the old and the new workers of
-        a deployment share the member. Older versions of raftkv do not send their settings.
+        a deployment share the member. Members of release 0.3 do not send their settings.
         """
         if "settings" not in self._told:
             return

@@ -69,7 +69,7 @@ class LeaseClock:
 
     def _add_time(self, advance: store_pb2.ClockAdvance) -> None:
         if self._view.cluster_version < PROFILES:
-            advance.wall_ms = wall_clock_ms()  # A leader of an earlier release would compare it with its own clock.
+            advance.wall_ms = wall_clock_ms()  # A leader of release 0.4 would compare it with its own clock.
             return
         membership = self._raft.membership
         clocks_ms = {**self.peer_clocks_ms(), self._raft.node_id: wall_clock_ms()}

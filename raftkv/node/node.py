@@ -379,7 +379,7 @@ class Node:
         self.inbox.wake()
 
     def mark_term(self) -> None:
-        """As the leader, append the term's mark (`raftkv.lineage`) again. Members that ran an earlier release when they
+        """As the leader, append the term's mark (`raftkv.lineage`) again. Members that ran 0.3 or earlier when they
         applied the first mark have not recorded it.
         """
         self._raft.mark_term()

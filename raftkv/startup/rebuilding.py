@@ -210,7 +210,7 @@ class _Replacement:
     def _continues(self, roster: peer_pb2.Roster, damage: RaftkvError) -> bool:
         """Whether the sender of `roster` has all writes of this member."""
         other = Claim.of(roster.claim)
-        if not roster.HasField("claim"):  # An earlier release does not describe its log.
+        if not roster.HasField("claim"):  # A release before 0.4 does not describe its log.
             other = replace(other, commit_index=self._claim.commit_index)
         return contains_writes(other, self._claim, needs_marks=isinstance(damage, DivergedError))
 

@@ -33,7 +33,7 @@ from raftkv.storage.wal import Wal, WalOptions
 from raftkv.system.disk import NO_SPACE
 
 FORMAT: Final = 2
-"""The newest format. A directory has format 1 until its database loses its index, which older releases take for damage."""
+"""The newest format. A directory has format 1 until its database loses its index, which releases before 0.4 need."""
 FORMAT_FILE: Final = "raftkv.json"
 LOCK_FILE: Final = "LOCK"
 _TEMPORARY: Final = FORMAT_FILE + ".tmp"
@@ -176,7 +176,7 @@ class DataDir:
         self._replace(first_term=term)
 
     def raise_format(self) -> None:
-        """Durably set the newest format, so that older releases refuse the directory. Raises DataDirError if the disk
+        """Durably set the newest format, so that releases before 0.4 refuse the directory. Raises DataDirError if the disk
         fails.
         """
         if self._description.format < FORMAT:
@@ -418,7 +418,7 @@ def _read(path: Path, files: FileSystem) -> _Description:
         if fields.pop("checksum") != checksum(fields):
             raise ValueError("the checksum does not match")
         identity = Identity(int(fields["cluster_id"], 16), int(fields["member_id"], 16), fields["name"])
-        # Earlier releases write neither of the following fields.
+        # Releases before 0.4 write neither of the following fields.
         run_ids = tuple(int(run_id, 16) for run_id in fields.get("run_ids", "").split())
         first_term = Term(*fields["first_term"]) if fields.get("first_term") else None
         data_id = int(fields["data_id"], 16)

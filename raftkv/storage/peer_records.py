@@ -121,7 +121,7 @@ class PeerRecords:
             peers = fields["peers"]
             if fields["checksum"] != checksum(peers):
                 raise ValueError("the checksum does not match")
-            # Files of earlier versions contain no URLs.
+            # Files of releases before 0.3 contain no URLs.
             urls = {str(name): [str(url) for url in known] for name, known in fields.get("urls", {}).items()}
             return {int(member, 16): DataMark(**mark) for member, mark in peers.items()}, urls
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
@@ -134,8 +134,8 @@ def why_outdated(known: DataMark, mark: DataMark, earlier_run_ids: Sequence[int]
     Args:
         known: the mark that was recorded when the peer was last accepted.
         mark: the mark that the peer presents now.
-        earlier_run_ids: the ids of the peer's runs before its current run, oldest first. Empty if the peer runs an
-            older release of raftkv.
+        earlier_run_ids: the ids of the peer's runs before its current run, oldest first. Empty if the peer runs a
+            release before 0.4.
     """
     if mark.data_id != known.data_id:
         return "it has lost its data: it was a member with another data directory"

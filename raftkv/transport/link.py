@@ -87,7 +87,7 @@ class PeerLink:
         self.zone = ""
         """Failure domain that the peer named in its last handshake; empty if there was none."""
         self.claim: peer_pb2.Claim | None = None
-        """The peer's last description of its log; None if the peer runs an earlier release."""
+        """The peer's last description of its log; None if the peer runs a release before 0.4."""
         self.profile: peer_pb2.Profile | None = None
         """The peer's last profile, which stays while the peer is down; None if it has sent none."""
         self.profile_at = 0.0

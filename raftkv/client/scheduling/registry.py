@@ -2,9 +2,9 @@
 
     raftkv-schedules/NAME   the `Registration` of the process that leads the schedule NAME
 
-The record is not part of the schedule's own key, because earlier releases rewrite that key without unknown fields.
+The record is not part of the schedule's own key, because release 0.3 rewrites that key without unknown fields.
 
-A schedule without an explicit name is `schedules/FUNCTION`, as in earlier releases. The first function that registers
+A schedule without an explicit name is `schedules/FUNCTION`, as in release 0.3. The first function that registers
 this name keeps it. Any other function with the same name gets `schedules/MODULE.FUNCTION`. A function that was
 only moved, or is imported under another module name, is not another function.
 """
@@ -102,7 +102,7 @@ class StoredSchedule:
 
     Attributes:
         name: name of the schedule.
-        function: module and qualified name of the job; empty if only earlier releases have run the schedule.
+        function: module and qualified name of the job; empty if only release 0.3 has run the schedule.
         period: a length such as "5m", or a cron expression; empty like `function`.
         timezone: time zone of a cron expression; otherwise empty.
         processes: number of processes that lead the schedule or wait to lead it. With 0, nothing runs.
@@ -191,7 +191,7 @@ async def register(sender: Sender, name: str, own: Registration) -> None:
 
 
 async def stored_schedules(sender: Sender) -> list[StoredSchedule]:
-    """Return the schedules of the store, by name. A schedule that only earlier releases have run is found only if its
+    """Return the schedules of the store, by name. A schedule that only release 0.3 has run is found only if its
     name begins with `schedules/`.
     """
     records, defaults = [

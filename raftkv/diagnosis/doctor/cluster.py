@@ -15,6 +15,7 @@ from raftkv.raft.types import NO_NODE, Membership, NodeId
 SILENT_TIMEOUTS: Final = 3
 """If a leader and a follower have exchanged no messages for this many election timeouts, one of them has failed."""
 OLDER: Final = "it runs an older raftkv, which does not report its status"
+"""Release 0.1 has no Report service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

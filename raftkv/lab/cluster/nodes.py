@@ -20,7 +20,7 @@ from raftkv.system import logs
 from raftkv.system.process import ProcessRef, exit_status, spawn
 
 NODE_LISTENS = re.compile("listening for clients|ready to serve client requests")
-"""The log line of a node whose ports are open, even without a quorum. Older releases log only the second text."""
+"""The log line of a node whose ports are open, even without a quorum. Releases before 0.5 log only the second."""
 _PROXY_DEADLINE_S = 60.0
 _POLL_S = 0.01
 _LOG_LINES_SHOWN = 12

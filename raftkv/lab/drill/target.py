@@ -171,7 +171,7 @@ def look(target: Target) -> tuple[str, str]:
 
 
 def _trailing(target: Target, statuses: Mapping[str, probe.NodeAnswer]) -> list[str]:
-    """Describe the members that have not caught up. For those of older releases, count the unapplied entries."""
+    """Describe the members that have not caught up. For releases before 0.5, count the unapplied entries."""
     cluster, newest = _cluster(target), max(status.applied_index for status in statuses.values())
     lags = {name: Lag(entries=newest - status.applied_index) for name, status in statuses.items()}
     lags |= {one.name: one.lag for one in (cluster.members if cluster else ()) if one.is_timed and one.name in lags}

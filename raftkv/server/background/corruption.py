@@ -140,7 +140,7 @@ class CorruptionCheck:
             lambda machine: (machine.revision, machine.compact_revision, machine.records.alarms), timeout_s=CATCH_UP_S
         )
         if revision <= compact_revision:
-            revision = 0  # Members of older releases reject the number of the compact revision, but accept 0.
+            revision = 0  # Releases before 0.5 reject the number of the compact revision, but accept 0.
         members = [member.ID for member in self._node.members]
         answers = await asyncio.gather(*(self._find(member, revision) for member in members))
         findings = {member: found for member, found in zip(members, answers, strict=True) if found is not None}

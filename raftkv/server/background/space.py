@@ -5,7 +5,7 @@ The leader itself refuses new data at once (`calls/limits.py`), and the alarm ma
 etcd, any member raises the alarm, and only an operator ends it. Here it ends when deletes and a compaction have freed
 enough space. If an operator disarms it while the database exceeds the limit, it is raised again.
 
-A member of an earlier release raises and clears an alarm of its own, which the leader leaves alone while that member is
+Before release 0.5, a member raises and clears an alarm of its own, which the leader leaves alone while that member is
 connected. The leader also clears all automatic alarms of removed members.
 """
 

@@ -42,7 +42,7 @@ class SettingsService:
 
         Raises:
             InvalidArgument: a value is out of range.
-            FailedPrecondition: a member of an older release is in the cluster.
+            FailedPrecondition: a member of a release before 0.3 is in the cluster.
             Unavailable: the cluster is new or has just been upgraded, so its version is not decided yet.
         """
         check(request.fields)

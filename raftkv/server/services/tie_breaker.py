@@ -69,7 +69,7 @@ class TieBreakerService:
 
     async def _why_unreadable(self, named: store_pb2.TieBreaker, timeout_s: float) -> str:
         """Return which other voters cannot read a new record, and why. Voters that do not answer are ignored, and so
-        are older releases, which do not support this request.
+        are releases before 0.3, which do not support this request.
         """
         voters = self._node.raft.membership.voters & connected_peers(self._transport)
         troubles = await asyncio.gather(*(self._ask(voter, named, timeout_s) for voter in sorted(voters)))

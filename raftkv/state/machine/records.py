@@ -87,7 +87,7 @@ class Records:
     members can have different parts of it.
     """
     write_index: int = 0
-    """Index of the last entry that changed keys or users. Earlier releases did not record it, so the last entry that
+    """Index of the last entry that changed keys or users. Releases before 0.4 did not record it, so the last entry that
     such a release has applied counts as a write.
     """
 
@@ -163,7 +163,7 @@ def load(store: Store) -> Records | None:
 
 
 def _load_lineage(store: Store, records: Records) -> None:
-    """Read the lineage. Earlier releases did not record it, so the entries that they applied are marked as unknown."""
+    """Read the lineage. Releases before 0.4 did not record it, so the entries that they applied count as unknown."""
     numbers = [number for (number,) in _U64.iter_unpack(meta.get(store, _LINEAGE_KEY) or b"")]
     known_to, records.write_index = _LINEAGE_AT.unpack(meta.get(store, _LINEAGE_AT_KEY) or bytes(_LINEAGE_AT.size))
     applied = records.applied

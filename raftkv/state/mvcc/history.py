@@ -136,7 +136,7 @@ class ChangeReader:
         # In a snapshot from another member, compaction might have removed only some changes of the next revision.
         if start <= (store.compactor.removed_through[0] if self.is_live else store.compact_revision - 1):
             return self._slice(store, [], start - 1, is_gone=True, has_previous=previous)
-        # Some deletions at the compact revision itself might be missing, because earlier versions of raftkv removed
+        # Some deletions at the compact revision itself might be missing, because release 0.1 removed
         # them during a compaction.
         is_gone = start <= store.compactor.removed_revision
         bulk = store.bulk_deletions.next_from(start) if may_pass and not self._sub else None

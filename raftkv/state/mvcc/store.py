@@ -185,7 +185,7 @@ class Store:
 
     def _enter_long_key(self, key: bytes) -> tuple[VersionIndex, bytes]:
         """Prepare for a new version of a long key, and return `place_of` it. The databases for long keys are created
-        only for the first one, because older releases cannot open them.
+        only for the first one, because release 0.1 cannot open them.
         """
         if self.long_keys is None:
             self.environment.create_long_keys(self.txn)

@@ -62,7 +62,7 @@ class Watcher:
         next_revision: first revision of which the watch might need changes, as long as the watcher is in no group. A
             group has a position of its own.
         tolerated_revision: the compact revision, if the client has asked to start there; else 0. This watch may start
-            at the compact revision even if an earlier version of raftkv has removed the deletions at this revision.
+            at the compact revision even if release 0.1 has removed the deletions at this revision.
         has_progress: whether the watch got a response since the last progress notification.
         notification: number of the watch's last progress notification in its outbox; 0 if it has had none.
         group: the watcher's group; None while the watcher is parked.
