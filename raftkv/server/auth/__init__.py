@@ -1,1 +1,19 @@
-"""Identifies callers (`authentication.py`), and checks that they may call a method (`access.py`)."""
+"""Identifies the caller of a request, and checks whether this caller may use the method.
+
+    token or certificate ─► authentication.py ─► access.py ─► the service ─► the state machine
+                            which user?          this method?                these keys?
+
+Users, roles and permissions are replicated state (`raftkv.state.auth`). A write carries its caller into the log, and
+the permissions for its keys are checked when it is applied. All members therefore decide alike, even if a permission
+is revoked meanwhile.
+
+A login checks the password on another thread (`password_work.py`), and returns one of three kinds of token:
+
+| token | valid at |
+|---|---|
+| a random one, whose digest is recorded in the log | every member |
+| a signed one (`jwt.py`) | every member that has the key |
+| a local one, while there is no quorum (`logins_without_quorum.py`) | the member that has issued it |
+
+Peers do not log in. Only TLS authenticates them.
+"""
