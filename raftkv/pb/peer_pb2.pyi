@@ -16,23 +16,25 @@ class TieBreakerTrial(_message.Message):
     def __init__(self, trouble: _Optional[str] = ...) -> None: ...
 
 class Roster(_message.Message):
-    __slots__ = ("cluster_id", "index", "table", "claim", "sender", "run_id")
+    __slots__ = ("cluster_id", "index", "table", "claim", "sender", "run_id", "to_clone")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
     CLAIM_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     RUN_ID_FIELD_NUMBER: _ClassVar[int]
+    TO_CLONE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     index: int
     table: _store_pb2.MemberTable
     claim: Claim
     sender: int
     run_id: int
-    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., sender: _Optional[int] = ..., run_id: _Optional[int] = ...) -> None: ...
+    to_clone: bool
+    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., sender: _Optional[int] = ..., run_id: _Optional[int] = ..., to_clone: _Optional[bool] = ...) -> None: ...
 
 class Claim(_message.Message):
-    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes")
+    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes", "can_yield")
     LINEAGE_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -44,6 +46,7 @@ class Claim(_message.Message):
     IS_SERVING_FIELD_NUMBER: _ClassVar[int]
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     HAS_WRITES_FIELD_NUMBER: _ClassVar[int]
+    CAN_YIELD_FIELD_NUMBER: _ClassVar[int]
     lineage: _containers.RepeatedScalarFieldContainer[int]
     term: int
     last_index: int
@@ -55,7 +58,8 @@ class Claim(_message.Message):
     is_serving: bool
     voters: int
     has_writes: bool
-    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ..., has_writes: _Optional[bool] = ...) -> None: ...
+    can_yield: bool
+    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ..., has_writes: _Optional[bool] = ..., can_yield: _Optional[bool] = ...) -> None: ...
 
 class ChangeMembersRequest(_message.Message):
     __slots__ = ("cluster_id", "change")
@@ -112,7 +116,7 @@ class Frame(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., padding: _Optional[bytes] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms")
+    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +126,8 @@ class Profile(_message.Message):
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     VERSION_WAIT_S_FIELD_NUMBER: _ClassVar[int]
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
+    CORRUPT_CHECK_S_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_HISTORY_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     memory_bytes: int
     room_bytes: float
@@ -131,7 +137,9 @@ class Profile(_message.Message):
     voters: int
     version_wait_s: float
     wall_ms: int
-    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ...) -> None: ...
+    corrupt_check_s: float
+    keeps_history: bool
+    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ...) -> None: ...
 
 class Condition(_message.Message):
     __slots__ = ("term", "commit_index", "wait_s", "objects", "speed")
