@@ -51,7 +51,7 @@ class Cause(Enum):
     STOPPED = "stopped"
     """The old leader was asked to stop."""
     SICK = "sick"
-    """The old leader was unhealthy, and transferred leadership or resigned."""
+    """The old leader was unhealthy, and transferred leadership, resigned or was replaced."""
     MOVED = "moved"
     """A client requested a leadership transfer."""
     HUNG = "hung"
@@ -226,6 +226,8 @@ class _Explanation:
             return Cause.DIED, ""
         if self._stood_still() is not None:
             return Cause.HUNG, ""
+        if any(event.kind == "objection" and self._is_sign(event) for event in self._before):
+            return Cause.SICK, "its network link was much slower than those of a quorum"
         if sickness:
             return Cause.SICK, sickness
         if self._quorum_loss is not None:
@@ -489,6 +491,8 @@ class _Explanation:
                 return event.node == self._old and event.get("severity") not in (None, "well")
             case "campaign":
                 return self._is_lasting(event)
+            case "objection":
+                return event.get("peer") == self._old and self._is_lasting(event)
             case _:
                 return False
 

@@ -319,9 +319,10 @@ def _campaign(event: Placed) -> str:
     leader = event.get("leader")
     silent = duration(event.get("silent_ms", 0) / 1000)
     is_connected = (event.get("links") or {}).get(leader) == "up"
+    gone = "has a slow link" if event.get("objects") else "stepped down" if is_connected else "is gone"
     why = {
         "silence": f"no message from {leader or 'any leader'} for {silent}",
-        "leader gone": f"{leader or 'the leader'} {'stepped down' if is_connected else 'is gone'}",
+        "leader gone": f"{leader or 'the leader'} {gone}",
         "asked": "without waiting for a timeout",
     }.get(str(event.get("cause")), str(event.get("cause")))
     return f"{event.node} requested pre-votes for term {term} ({why}{_own_trouble(event)})"

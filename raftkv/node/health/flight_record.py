@@ -162,6 +162,7 @@ class FlightRecord:
         self._membership: Membership | None = None
         self._has_failed = False
         self._led = (NO_NODE, 0)
+        self._objects = False
         self.leader_since = 0.0
         """Time at which this node learned of the current leader; 0 if there is none."""
         self.failover_at = self.failover_s = 0.0
@@ -290,6 +291,11 @@ class FlightRecord:
         self.backup_at = self._wall()
         self._record("backup", bytes=size)
 
+    def objected(self, leader: NodeId) -> None:
+        """Record that this node and a quorum replace their leader because of its link."""
+        self._objects = True
+        self._record("objection", peer=self._name_of(leader))
+
     def note(self, kind: str, **fields: Any) -> None:
         """Record an event of a kind for which this class has no method. Fields that are None are left out."""
         self._record(kind, **fields)
@@ -312,6 +318,7 @@ class FlightRecord:
             if state.leader != NO_NODE:
                 self._record_failover(state.leader)
         if state.leader != NO_NODE:
+            self._objects = False
             self._record("leader", leader=self._name_of(state.leader), role=state.role.value)
         elif state.role is RoleName.FOLLOWER:  # In any other role, the node has already recorded a campaign.
             self._record("no-leader")
@@ -331,6 +338,7 @@ class FlightRecord:
                     for_term=notice.term,
                     pre_vote=notice.is_pre_vote,
                     cause=notice.cause.value,
+                    objects=self._objects or None,
                     leader=self._name_or_none(notice.leader),
                     silent_ms=round(notice.silent_ticks * self._tick_ms),
                     **(self._evidence() if notice.is_pre_vote else {}),

@@ -444,6 +444,18 @@ def test_durations_are_printed_with_suitable_precision(seconds: float, text: str
     assert narration.duration(seconds) == text
 
 
+def test_a_leader_that_was_replaced_for_its_link_did_not_step_down() -> None:
+    n1, n2, n3 = Book("n1"), Book("n2"), Book("n3")
+    elect(1.0, 1, n1, n2, n3)
+    n2.say(10.0, "objection", 1, peer="n1")
+    elect(10.001, 2, n2, n3, cause="leader gone", leader="n1", objects=True, links={"n1": "up", "n3": "up"})
+
+    text = told(last(merged(n1, n2, n3)))
+
+    assert text.startswith("n1 was unhealthy (its network link was much slower than those of a quorum); n2 became")
+    assert "found the network link of n1 too slow\nn2 requested pre-votes for term 2 (n1 has a slow link)" in text
+
+
 def test_a_takeover_with_the_tie_breaker_is_told() -> None:
     n1, n2 = Book("n1"), Book("n2")
     elect(1.0, 1, n1, n2)
