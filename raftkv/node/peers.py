@@ -12,6 +12,7 @@ from raftkv.node.health import round_trips
 from raftkv.node.health.distance_log import DistanceLog
 from raftkv.node.health.fast_failover import FastFailover
 from raftkv.node.health.flight_record import FlightRecord
+from raftkv.node.health.former_leaders import FormerLeaders
 from raftkv.node.health.leader_link import LeaderLink
 from raftkv.node.inbox import Inbox
 from raftkv.node.load import Load
@@ -36,7 +37,7 @@ from raftkv.transport.events import (
 log = logging.getLogger("raftkv.node")
 
 CONDITION_EVERY_S: Final = 0.25
-"""Minimum interval between two reports of this node's condition, except for an objection."""
+"""Minimum interval between two reports of this node's condition, except for a new term or an objection."""
 USED_S: Final = 1.0
 """The link to the leader is watched for this time after each request or new entry."""
 
@@ -74,7 +75,7 @@ class Peers:
         self._fast_failover = FastFailover(raft, inbox)
         self._distance_log = DistanceLog(raft.configured_timeout_ticks * tick_s)
         self._round_trips_s: dict[NodeId, float] = {}
-        self._lasting_s: dict[NodeId, float] = {}
+        self._lasting_s = load.lags.round_trips_s
         self.remote: frozenset[NodeId] = frozenset()
         self.ignored = NO_NODE
         self._now = asyncio.get_running_loop().time
@@ -82,10 +83,11 @@ class Peers:
         self._leader_link = LeaderLink(
             raft, transport, timeout_s=raft.configured_timeout_ticks * tick_s, clock=self._now
         )
+        self._former_leaders = FormerLeaders(raft, load.serving.reports)
         self._leader, self._leader_term = NO_NODE, 0
         """The current leader, or the last one."""
         self._objectors: set[NodeId] = set()
-        """The peers that have objected to this node when it last was the leader, in `_led_term`."""
+        """The peers that object to this node as the leader of `_led_term`, or did so at the end of that term."""
         self._led_term = 0
         self._electing_s = self._unused_s = self._condition_at = 0.0
         self._condition: PeerCondition | None = None
@@ -102,6 +104,7 @@ class Peers:
         raft, link = self._raft, self._leader_link
         is_new = bool(raft.leader) and raft.term != self._leader_term
         if is_new:
+            self._former_leaders.replaced(self._leader)
             self._leader, self._leader_term = raft.leader, raft.term
             link.follow(raft.leader)
             if raft.leader == raft.node_id:
@@ -111,21 +114,31 @@ class Peers:
             self._electing_s = self._electing_s + passed_s if is_electing else 0.0
             self._follow_round_trips()
         self._unused_s = self._unused_s + passed_s if self._requests.is_idle else 0.0
-        if raft.leader not in (NO_NODE, raft.node_id) and raft.node_id in raft.membership.voters:
-            strain = self._load.peer_loads.strain_of(raft.leader)
-            link.tick(passed_s, self._round_trips_s, is_used=self._unused_s < USED_S, strain=strain)
-        objects = link.objects and raft.term == self._leader_term
+        self._judge_leader(passed_s)
+        for node in self._former_leaders.tick(passed_s):
+            self._transport.reset(node, "the replaced leader did not confirm the new term")
+
+    def _judge_leader(self, passed_s: float) -> None:
+        """A voter that has lost its leader takes part, too, because the others might need it for their quorum."""
+        raft, link = self._raft, self._leader_link
+        is_current = raft.term == self._leader_term and self._leader not in (NO_NODE, raft.node_id)
+        if is_current and raft.node_id in raft.membership.voters:
+            strain = self._load.peer_loads.strain_of(self._leader)
+            is_used = self._unused_s < USED_S
+            link.tick(passed_s, self._round_trips_s, is_used=is_used, strain=strain, is_lost=not raft.leader)
+        objects = is_current and link.objects
         self._report_condition(objects=objects)
         if not (objects and self._has_objecting_quorum()):
             self.ignored = NO_NODE
-        elif not self.ignored:
+        elif raft.leader and not self.ignored:
             self._replace_leader()
 
     def _report_condition(self, *, objects: bool) -> None:
         raft, load, last = self._raft, self._load, self._condition
-        if last is not None and last.objects == objects and self._now() - self._condition_at < CONDITION_EVERY_S:
+        is_urgent = last is None or last.objects != objects or last.term != raft.term
+        if not is_urgent and self._now() - self._condition_at < CONDITION_EVERY_S:
             return
-        wait_s, speed = round(load.serving.leader_wait_s, 1), load.pacer.speed if load.pacer.backlog_s else 0.0
+        wait_s, speed = round(load.serving.reported_wait_s, 1), load.pacer.speed if load.pacer.backlog_s else 0.0
         condition = PeerCondition(raft.node_id, raft.term, raft.commit_index, wait_s, objects, speed)
         if condition != last:
             self._condition, self._condition_at = condition, self._now()
@@ -139,7 +152,7 @@ class Peers:
     def _replace_leader(self) -> None:
         name = self._name_of(self._leader)
         log.warning("the network link of the leader %s is much slower than those of a quorum: electing another", name)
-        self._flight.note("objection", peer=name)
+        self._flight.objected(self._leader)
         self.ignored = self._leader
         self._leader_link.replaced()
         self._fast_failover.leader_died(self._leader)
@@ -166,6 +179,8 @@ class Peers:
 
     def handle(self, event: PeerEvent) -> None:
         raft = self._raft
+        if isinstance(event, PeerProgress | PeerCondition):
+            self._former_leaders.sign_of_life(event.node, self._lasting_s.get(event.node, 0.0))
         match event:
             case PeerConnected(node):
                 self._flight.peer_connected(node)
@@ -176,13 +191,15 @@ class Peers:
                 self._objectors.add(node)
                 if has_quorum(raft.membership, self._objectors):
                     self._load.link_rejected()
+            case PeerCondition(node, term) if term == self._led_term:
+                self._objectors.discard(node)
             case PeerProgress(node) if node != self.ignored:
                 raft.message_progressed(node)
                 if node == raft.leader:
                     self._requests.retry_timer.postpone()
                     self._leader_link.progressed()
-            case RoundTripMeasured(node, round_trip_s, lasting_s):
-                self._round_trips_s[node], self._lasting_s[node] = round_trip_s, lasting_s
+            case RoundTripMeasured(node, round_trip_s):
+                self._round_trips_s[node] = round_trip_s
                 self._follow_round_trips()
                 self._log_distance()
             case PeerLost(node, reason):
@@ -196,7 +213,6 @@ class Peers:
                 self._fast_failover.leader_died(node)
 
     def _stream_changed(self, node: NodeId) -> None:
-        self._lasting_s.pop(node, None)
         if node == self._leader:
             self._leader_link.follow(node)
         self._follow_round_trips()
@@ -217,7 +233,7 @@ class Peers:
         raft.set_remote(self.remote)
 
     def _log_distance(self) -> None:
-        lasting_s = dict.fromkeys(self._round_trips_s, 0.0) | self._lasting_s
+        lasting_s = {node: self._lasting_s.get(node, 0.0) for node in self._round_trips_s}
         needed_s = round_trips.needed(lasting_s, self._raft.membership, self._raft.node_id, leader=self._leader)
         for node, time_s in lasting_s.items():
             if time_s == needed_s:

@@ -145,6 +145,9 @@ class DrillTransport:
     def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool:
         return self._transport.ping(node, size_bytes, done)
 
+    def reset(self, node: NodeId, why: str) -> None:
+        self._transport.reset(node, why)
+
     def exchanged_bytes(self, node: NodeId) -> int:
         return self._transport.exchanged_bytes(node)
 

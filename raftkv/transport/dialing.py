@@ -120,6 +120,7 @@ class _Dialed(asyncio.Protocol):
             lambda carrier, number: PeerStream(carrier, number, is_dialed=False), self._headers
         )
         self.stream.socket = transport.get_extra_info("socket")
+        self.stream.abort_connection = transport.abort
         self.stream.ended.add_done_callback(self._close)
 
     def _close(self, _ended: asyncio.Future[str]) -> None:

@@ -6,8 +6,11 @@ During the handshake, messages are read with `receive`. After `start_receiving`,
 from __future__ import annotations
 
 import asyncio
+import socket
+import struct
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from raftkv.config import REQUEST_BYTES_MAX
@@ -50,6 +53,7 @@ class PeerStream(Served):
         ended: a future that resolves with the reason when the stream has ended. Do not cancel this future.
         status: gRPC code and message with which the peer ended the stream.
         socket: the connection's socket, for statistics; None if there is none.
+        abort_connection: closes the connection without waiting for unsent data.
     """
 
     __slots__ = (
@@ -62,6 +66,7 @@ class PeerStream(Served):
         "_on_room",
         "_received",
         "_wakeup",
+        "abort_connection",
         "ended",
         "received_bytes",
         "sent_bytes",
@@ -73,6 +78,7 @@ class PeerStream(Served):
         super().__init__(carrier, number)
         self.task = None
         self.socket: Any = None
+        self.abort_connection: Callable[[], None]
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._is_dialed = is_dialed
         self._is_open = not is_dialed
@@ -202,6 +208,14 @@ class PeerStream(Served):
         else:
             self.carrier.reset(self, ErrorCode.CANCEL)
         self._end(why)
+
+    def abort(self, why: str) -> None:
+        """Reset the connection. After `close`, the peer would first receive all that the kernel has accepted."""
+        if self.socket is not None:
+            with suppress(OSError, ValueError):  # The connection has just ended.
+                self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self._end(why)
+        self.abort_connection()
 
     def cut_off(self) -> None:
         self._send_last(trailers(Code.UNAVAILABLE, STOPPED))

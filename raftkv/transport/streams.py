@@ -164,7 +164,7 @@ class Streams:
         """Accept a stream from a peer."""
         port.write_at_once()
         stream = PeerStream(port.carrier, number, is_dialed=True)
-        stream.socket = port.socket
+        stream.socket, stream.abort_connection = port.socket, port.abort
         stream.task = self._start(self._welcome(stream, port.name), f"raftkv-peer-{port.name}")
         return stream
 

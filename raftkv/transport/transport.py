@@ -208,6 +208,11 @@ class PeerTransport:
         """See `Pace.ping`. If the stream ends, `done` is never called."""
         return node in self._links and self._links[node].ping(size_bytes, done)
 
+    def reset(self, node: NodeId, why: str) -> None:
+        """Drop the connection to a peer with all that waits in it. A new one is opened as after any other loss."""
+        if (link := self._links.get(node)) is not None and link.stream is not None:
+            link.stream.abort(why)
+
     def exchanged_bytes(self, node: NodeId) -> int:
         link = self._links.get(node)
         return 0 if link is None else link.traffic.sent_bytes + link.traffic.received_bytes

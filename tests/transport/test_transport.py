@@ -178,6 +178,18 @@ async def test_a_repeated_message_arrives_as_often_as_it_was_sent(tmp_path: Path
     assert two.received == sent
 
 
+@pytest.mark.parametrize("side", [0, 1], ids=["the one who dials", "the one who is dialed"])
+async def test_after_a_reset_both_peers_connect_again(tmp_path: Path, side: int) -> None:
+    async with peers(tmp_path) as both:
+        await connected(*both)
+
+        both[side].transport.reset(both[1 - side].node, "its queue is full")
+
+        await eventually(lambda: all(peer.lost for peer in both))
+        await connected(*both)
+        assert not any(peer.dead or peer.failed for peer in both)
+
+
 async def test_a_load_reaches_the_peers(tmp_path: Path) -> None:
     async with peers(tmp_path) as (one, two):
         await connected(one, two)

@@ -135,6 +135,9 @@ class Http2Protocol(asyncio.Protocol):
             stream.cut_off()
         self._close()
 
+    def abort(self) -> None:
+        self._transport.abort()
+
     def _close(self) -> None:
         self.flush()
         close(self._transport)

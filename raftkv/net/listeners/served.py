@@ -22,6 +22,8 @@ class Port(Protocol):
 
     def write_at_once(self) -> None: ...
 
+    def abort(self) -> None: ...
+
 
 class Served(Stream):
     """An HTTP/2 stream, with the task that handles its request.

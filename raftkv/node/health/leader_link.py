@@ -84,12 +84,16 @@ class LeaderLink:
             self._truce_s = 2 * self._truce_s if is_repeated else TRUCE_S
         self._replaced, self._replaced_at = self._leader, self._now()
 
-    def tick(self, passed_s: float, round_trips_s: Mapping[NodeId, float], *, is_used: bool, strain: float) -> None:
-        """Advance the time. `is_used` tells whether there are requests, and `strain` is that of the leader."""
+    def tick(
+        self, passed_s: float, round_trips_s: Mapping[NodeId, float], *, is_used: bool, strain: float, is_lost: bool
+    ) -> None:
+        """Advance the time. `is_used` tells whether there are requests, `strain` is that of the leader, and
+        `is_lost` means that this node has stopped waiting for it.
+        """
         now, leader = self._now(), self._leader
         limit_s = self._timeout_s / 2 + BUSY_DELAY_S * min(strain, 1.0)
         late_s = self._ping(passed_s, limit_s, is_used=is_used)
-        if now < self._arriving_until and not strain:
+        if is_lost or (now < self._arriving_until and not strain):
             late_s = max(late_s, passed_s)
         if not late_s:
             if self._ping_s is None:
@@ -138,6 +142,7 @@ class LeaderLink:
                 self._trial_at = began + quorum_s / TRIAL_SHARE
                 if quorum_s <= allowed_s:
                     self._objects_until = began + OBJECTION_S
+                    self._trial_at = max(self._trial_at, began + OBJECTION_S / 2)
 
         self._trial_at = began + TRUCE_S
         for node in sorted(raft.membership.voters & round_trips_s.keys() - {leader}):

@@ -9,6 +9,9 @@ Each member measures its *wait*, which is the longest of these times, whatever t
 The leader reports its own wait. A follower stands aside if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
 the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
 leader never stands aside, and neither does the follower of a leader that is too old to report.
+
+Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
+report their own timeouts for this.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from typing import Final
 
 from raftkv.node.health.health import HealthSample
 from raftkv.raft import Raft
+from raftkv.raft.quorum import quorum_value
 from raftkv.raft.types import NodeId
 from raftkv.transport.events import PeerCondition
 
@@ -45,14 +49,13 @@ class Serving:
     Attributes:
         reason: why this member stands aside; empty while it serves.
         reports: the last report of each connected peer.
-        leader_wait_s: the wait to report; 0 unless this member leads.
         patience_s: the longest wait with which this member serves; infinite if no other member would be better.
     """
 
     def __init__(self, raft: Raft, *, timeout_s: float) -> None:
         self._raft = raft
         self._timeout_s = timeout_s
-        self._now_s = self._leader_waited_at = 0.0
+        self._now_s = self._leader_wait_s = self._leader_waited_at = 0.0
         self._unanswered_until = 0.0
         self._has_caught_up = False
         self._term = raft.term
@@ -61,8 +64,15 @@ class Serving:
         self._listeners: list[Callable[[str], None]] = []
         self.reason = ""
         self.reports: dict[NodeId, PeerCondition] = {}
-        self.leader_wait_s = 0.0
         self.patience_s = math.inf
+
+    @property
+    def reported_wait_s(self) -> float:
+        raft = self._raft
+        if raft.leader != raft.node_id:
+            return self._timeout_s
+        timeouts_s = {node: report.wait_s for node, report in self.reports.items()} | {raft.node_id: self._timeout_s}
+        return max(self._leader_wait_s, quorum_value(raft.membership, timeouts_s, unknown=min) or 0.0)
 
     @property
     def refusal(self) -> str:
@@ -97,14 +107,14 @@ class Serving:
         self._now_s += passed_s
         behind_s = self._behind_s(done_index)
         if raft.leader == raft.node_id:
-            # With the election timeout, requests survive this leader's failure, whatever flags its followers have.
-            self._lead(max(self._timeout_s, behind_s, signs.log_write_s, signs.starved_s))
+            self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
             return
-        self.leader_wait_s, self.patience_s = 0.0, math.inf
-        report = self.reports.get(raft.leader)
-        if report is not None and report.term == raft.term:
+        self.patience_s = math.inf
+        # A report from before the election counts, too, because the next one might wait behind large messages.
+        if (report := self.reports.get(raft.leader)) is not None:
             self.patience_s = max(PATIENCE_S, WAIT_RATIO * report.wait_s) + round_trip_s
-            self._has_caught_up |= done_index >= report.commit_index or self._now_s > START_S
+            has_reached = report.term == raft.term and done_index >= report.commit_index
+            self._has_caught_up |= has_reached or self._now_s > START_S
         if unanswered_s > self.patience_s:
             self._unanswered_until = self._now_s + UNANSWERED_KEPT_S
         waits = (
@@ -119,7 +129,7 @@ class Serving:
     def _behind_s(self, done_index: int) -> float:
         raft, marks = self._raft, self._marks
         if raft.term != self._term:  # The time of an election is nobody's fault.
-            self._term, self.leader_wait_s = raft.term, 0.0
+            self._term, self._leader_wait_s = raft.term, 0.0
             marks.clear()
         known_index = raft.last_index
         if raft.leader != raft.node_id:
@@ -132,8 +142,8 @@ class Serving:
         return self._now_s - marks[0][1] if marks else 0.0
 
     def _lead(self, wait_s: float) -> None:
-        if wait_s >= self.leader_wait_s or self._now_s - self._leader_waited_at > LEADER_WAIT_KEPT_S:
-            self.leader_wait_s, self._leader_waited_at = wait_s, self._now_s
+        if wait_s >= self._leader_wait_s or self._now_s - self._leader_waited_at > LEADER_WAIT_KEPT_S:
+            self._leader_wait_s, self._leader_waited_at = wait_s, self._now_s
         self.patience_s, self._has_caught_up = math.inf, True
         self._set_reason("")
 

@@ -18,6 +18,7 @@ from typing import Final
 
 from raftkv.errors import TIMED_OUT, Outcome, RequestError, Unavailable
 from raftkv.node import Node
+from raftkv.node.health.serving import PATIENCE_S
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
@@ -99,7 +100,8 @@ class Renewals:
 
         def look(waited_s: float) -> None:
             nonlocal timer
-            patience_s = self._node.load.serving.patience_s
+            # A member that has had no leader since its start cannot know whether the others have one.
+            patience_s = self._node.load.serving.patience_s if self._node.leader_changes else PATIENCE_S
             if waited_s > patience_s:
                 limit.reschedule(self._loop.time())
             else:

@@ -30,7 +30,7 @@ class Links:
     def exchanged_bytes(self, _node):
         return int(self._traffic * self.now_s)
 
-    def objects_within(self, seconds, *, leader=2):
+    def objects_within(self, seconds, *, leader=2, is_lost=False):
         self._round_trips_s = dict.fromkeys((2, 3), self._other_s) | {leader: self._leader_s}
         self.link.follow(leader)
         end_s = self.now_s + seconds
@@ -38,7 +38,7 @@ class Links:
             self.now_s += TICK_S
             while self._pongs and self._pongs[0][0] <= self.now_s:
                 heapq.heappop(self._pongs)[2]()
-            self.link.tick(TICK_S, self._round_trips_s, is_used=True, strain=self._strain)
+            self.link.tick(TICK_S, self._round_trips_s, is_used=not is_lost, strain=self._strain, is_lost=is_lost)
         return self.link.objects
 
 
@@ -77,3 +77,7 @@ def test_leaders_stay_longer_and_longer_if_replacing_them_does_not_help():
         times_s.append(network.now_s)
 
     assert [round((later - earlier) / TRUCE_S) for earlier, later in itertools.pairwise(times_s)] == [1, 2, 4]
+
+
+def test_a_voter_that_has_lost_its_leader_objects_without_requests():
+    assert Links(leader_s=30).objects_within(1, is_lost=True)

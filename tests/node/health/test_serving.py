@@ -6,8 +6,10 @@ import pytest
 
 from raftkv.node.health.health import HealthSample
 from raftkv.node.health.serving import START_S, UNANSWERED_KEPT_S, Serving
+from raftkv.raft.types import Membership
 from raftkv.transport.events import PeerCondition
 
+THREE = Membership(frozenset({1, 2, 3}))
 CAUSES = {
     "disk": {"log_write_s": 1.5},
     "processor": {"starved_s": 1.5},
@@ -18,7 +20,8 @@ CAUSES = {
 
 def member(*, leader=2, report=True, leader_wait_s=0.0, timeout_s=0.3):
     serving = Serving(
-        SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9), timeout_s=timeout_s
+        SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9, membership=THREE),
+        timeout_s=timeout_s,
     )
     if report:
         serving.received(PeerCondition(2, 1, 10, leader_wait_s))
@@ -59,7 +62,7 @@ def test_a_leader_reports_how_long_it_waits_for_its_quorum():
     run(serving, 2.1, done_index=9)
     run(serving, 1)
 
-    assert serving.leader_wait_s == pytest.approx(2)
+    assert serving.reported_wait_s == pytest.approx(2)
 
 
 def test_a_distant_follower_serves_its_clients():
@@ -73,9 +76,18 @@ def test_requests_wait_for_a_member_that_has_just_started():
     assert "behind" in run(serving, 1, done_index=0)
 
 
-def test_only_the_election_timeout_of_the_leader_extends_the_patience():
-    leader = member(leader=1, timeout_s=10)
-    run(leader, 0.1)
+@pytest.mark.parametrize("timeouts_s", [(10, 0.3, 0.3), (0.3, 10, 0.3), (10, 10, 0.3), (0.3, 10, 10)], ids=str)
+def test_only_the_election_timeout_of_a_quorum_extends_the_patience(timeouts_s):
+    leader = member(leader=1, timeout_s=timeouts_s[0])
+    for node in (2, 3):
+        leader.received(PeerCondition(node, 1, 10, member(timeout_s=timeouts_s[node - 1]).reported_wait_s))
+    follower = member(leader_wait_s=leader.reported_wait_s, timeout_s=timeouts_s[1])
 
-    assert not run(member(leader_wait_s=leader.leader_wait_s), 0.1, log_write_s=20)
-    assert run(member(timeout_s=10), 0.1, log_write_s=1.5)
+    assert bool(run(follower, 0.1, log_write_s=20)) == (timeouts_s.count(10) == 1)
+
+
+def test_a_follower_stands_aside_even_if_the_report_of_a_new_leader_is_stuck():
+    serving = member()
+    serving.received(PeerCondition(2, 0, 10, 0.3))
+
+    assert run(serving, 0.1, unanswered_s=1.5)

@@ -74,6 +74,9 @@ class Link:
     def ping(self, node: NodeId, size_bytes: int, done: Callable[[float], None]) -> bool:
         return False
 
+    def reset(self, node: NodeId, why: str) -> None:
+        raise AssertionError(f"{node:x} has reported no condition, so its connection must stay: {why}")
+
     def exchanged_bytes(self, node: NodeId) -> int:
         return 0
 
