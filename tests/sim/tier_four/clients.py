@@ -183,3 +183,5 @@ class Clients:
             except TimeoutError:
                 if host in self.frozen or host.program is None:
                     stream.close("no response to a ping")
+                else:
+                    stream.ping()  # A host that has restarted answers with a reset.

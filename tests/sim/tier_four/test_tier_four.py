@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 
+from raftkv.server.calls import ranges
 from tests.sim.known_bugs import BUGS
 from tests.sim.tier_four.run import Run
 
 pytestmark = pytest.mark.long
 
+REGRESSIONS = {
+    130: "a replaced leader has a full link",
+    296: "only one follower still receives from the leader",
+    353: "a distant member starts with a long election timeout",
+    382: "only the leader has a long election timeout",
+}
 # A seed shows a planted bug only if it passes without the bug.
-SEEDS = sorted({*range(30), *(known.seed for known in BUGS if known.tier == 4)})
+SEEDS = sorted({*range(30), *REGRESSIONS, *(known.seed for known in BUGS if known.tier == 4)})
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -19,5 +28,8 @@ def test_a_healthy_quorum_serves_beside_members_with_lasting_faults(seed: int) -
 
 
 @pytest.mark.parametrize("seed", [0, 5])
-def test_equal_seeds_of_lasting_faults_produce_equal_runs(seed: int) -> None:
-    assert Run(seed, trace=[]).run() == Run(seed).run()
+def test_equal_seeds_of_lasting_faults_produce_equal_runs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    first = Run(seed, trace=[]).run()
+    monkeypatch.setattr(ranges, "monotonic", itertools.count().__next__)  # As if the real host stalled all the time.
+
+    assert Run(seed).run() == first

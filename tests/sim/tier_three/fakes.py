@@ -21,6 +21,7 @@ from raftkv.node.health.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server import Answers, server
 from raftkv.server.background import tasks, tie_breaker
+from raftkv.server.calls import ranges
 from raftkv.server.services import report
 from raftkv.startup import earlier_cluster, force_new_cluster, join, node_process, own_address, rebuilding
 from raftkv.state.machine import StateMachine, StoreLimits
@@ -133,6 +134,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=LIMITS, clock=network.time))},
         DataDir: {"open": staticmethod(partial(DataDir.open, random_bytes=rng.randbytes))},
         time: {"monotonic": network.time, "time_ns": lambda: int((1e9 + network.time()) * 1e9)},
+        ranges: {"monotonic": network.time},
         set_aside: {"time": SimpleNamespace(strftime=time.strftime, gmtime=lambda: time.gmtime(network.time()))},
         wal: {"WalOptions": lambda: LOG},
         secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
