@@ -110,6 +110,7 @@ class Claim:
             last entries are committed.
         is_serving: whether the member knows a leader.
         voters: number of voters.
+        can_yield: whether the member stops if members that it has removed outlast it. Release 0.4 does not.
     """
 
     lineage: Lineage = Lineage()
@@ -123,6 +124,7 @@ class Claim:
     is_leader: bool = False
     is_serving: bool = False
     voters: int = 0
+    can_yield: bool = False
 
     def leads(self, other: Claim) -> bool:
         """Whether this member is a leader that must have all committed entries of `other` (Raft paper §5.4.3)."""
@@ -209,9 +211,10 @@ def outlasts(cluster: Claim, single: Claim) -> bool:
     """Return whether a cluster continues, although a single voter has removed its members with `--force-new-cluster`.
 
     The flag is meant for a cluster that is lost. If it still serves, the side that is ahead continues, and otherwise the
-    one with more voters. A new cluster that has gained voters is no accident, and always continues.
+    one with more voters. A new cluster that has gained voters is no accident, and always continues. So does a voter that
+    cannot yield, because both sides would serve otherwise.
     """
-    if not cluster.is_serving or single.voters != 1 or is_ahead(single, cluster):
+    if not (cluster.is_serving and single.can_yield) or single.voters != 1 or is_ahead(single, cluster):
         return False
     return cluster.voters > 1 or is_ahead(cluster, single)
 

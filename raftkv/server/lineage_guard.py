@@ -37,6 +37,7 @@ from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.storage import DataDir, DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, why_outdated
 from raftkv.system.log_once import LogOnce
+from raftkv.transport.clones import CloneError
 from raftkv.transport.events import Removed
 from raftkv.wire import COUNTER_MAX
 
@@ -59,6 +60,7 @@ class LineageGuard:
         records: the data with which each peer was last accepted.
         peer_urls: returns the peer URLs of the other members, which are recorded when a peer connects.
         is_new: whether this process has created the data directory.
+        listened_urls: the peer URLs that lead to this node, as far as its host can tell.
 
     Attributes:
         held: why this member must not campaign; empty if it may.
@@ -73,6 +75,7 @@ class LineageGuard:
         *,
         peer_urls: Callable[[], PeerUrls],
         is_new: bool,
+        listened_urls: Collection[str],
     ) -> None:
         self._node = node
         self._machine = machine
@@ -80,6 +83,7 @@ class LineageGuard:
         self._records = records
         self._peer_urls = peer_urls
         self._is_new = is_new
+        self._listened_urls = listened_urls
         self._committed: dict[NodeId, tuple[int, int]] = {}
         """Term and index of the last committed entry of each peer that has this member's history."""
         self._serving_until: dict[NodeId, float] = {}
@@ -224,6 +228,11 @@ class LineageGuard:
         self._log_once(log, why, "a quorum has accepted this member; if that peer finds no leader, set its data aside")
         return False
 
+    def cloned(self, source: str) -> None:
+        """A run that has had a leader, or that listens at its peer URL, goes on: the peer's table might be outdated."""
+        if not self._node.leader_changes and self._own_urls().isdisjoint(self._listened_urls):
+            self._stop(CloneError(self._data_dir.path, f"according to {source}"))
+
     def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
         """A report does not count if it is from a leftover member of another history, or if this cluster `outlasts` it."""
         own, other, why = self._own(), Claim.of(claim), self.conflict(claim)
@@ -252,17 +261,18 @@ class LineageGuard:
         """
         node, raft = self._node, self._node.raft
         table = MemberTable.of(roster.table)
-        own_urls = {url for one in node.members if raft.node_id == one.ID for url in one.peerURLs}
+        own_urls = self._own_urls()
         listed = [one for one in table.members if not own_urls.isdisjoint(one.peerURLs)]
         urls = [url for one in table.members if one not in listed for url in one.peerURLs]
-        if not (urls and any(one.clientURLs for one in listed)):
-            return
         own, other, is_alone = self._own(), Claim.of(roster.claim), len(node.members) == 1
         if any(one.ID in node.removed for one in table.members):
             is_split = roster.cluster_id == node.cluster_id and roster.sender in node.removed
             if is_split and outlasts(other, own) and (why := self.conflict(roster.claim)):
+                urls = [url for one in table.members if one.ID in node.removed for url in one.peerURLs]
                 text = f"{self._data_dir.path}: this member and {', '.join(urls)} have different histories: {why}"
                 self._stop(DivergedError(f"{text}; {STILL_SERVE}", peer_urls=urls, is_final=True))
+            return
+        if not (urls and any(one.clientURLs for one in listed)):
             return
         is_empty = self._is_new and not own.write_index
         if roster.cluster_id != node.cluster_id:  # The ID does not follow from the flags, for example after a restore.
@@ -292,7 +302,10 @@ class LineageGuard:
         else:
             self._log_once(log, text, "they exchange no data; raftkv doctor says what to do")
 
-    def _stop(self, error: DataLostError) -> None:
+    def _own_urls(self) -> set[str]:
+        return {url for one in self._node.members if self._node.raft.node_id == one.ID for url in one.peerURLs}
+
+    def _stop(self, error: DataLostError | CloneError) -> None:
         self._node.inbox.post(Failed(error))
 
     def _require_log(self) -> None:
@@ -325,6 +338,7 @@ class LineageGuard:
             is_leader=raft.role is RoleName.LEADER,
             is_serving=bool(raft.leader),
             voters=len(raft.membership.voters),
+            can_yield=True,
         )
 
 

@@ -64,10 +64,11 @@ from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
 from raftkv.storage.files import PinnedFiles
 from raftkv.storage.peer_records import peer_urls_of
-from raftkv.storage.refusal import record_refusal
+from raftkv.storage.refusal import mark_as_clone, record_refusal
 from raftkv.system.allocator import LongCollections
 from raftkv.system.disk import PinnedDirectory
 from raftkv.transport import PeerTransport
+from raftkv.transport.clones import CloneError
 from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR
 
@@ -217,6 +218,7 @@ class Server:
             PeerRecords(data_dir.path, files=data_dir.files),
             peer_urls=lambda: peer_urls_of(self.node.members, config.peer_urls),
             is_new=start.is_new,
+            listened_urls=start.listened_urls,
         )
         guard.forget(self.node.removed)
         own_profile = OwnProfile(config, self.node, free_bytes=lambda: self._space.free_bytes)
@@ -333,6 +335,8 @@ class Server:
         error = self.node.stopped.exception() if self.node.stopped.done() else None
         if isinstance(error, DataLostError | MemberRemovedError) and error.is_final and not self._is_disk_hung:
             await asyncio.to_thread(record_refusal, data_dir, error)
+        elif isinstance(error, CloneError) and not self._is_disk_hung:
+            await asyncio.to_thread(mark_as_clone, data_dir)
 
     async def _lead(self, change: store_pb2.MemberChange, timeout_s: float) -> store_pb2.MemberTable:
         """As the leader, carry out a membership change that another node has forwarded."""

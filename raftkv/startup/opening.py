@@ -62,7 +62,7 @@ async def _start(server: Server, origin: Origin, data_lost: str) -> None:
     own, is_alone = table.member(identity.member_id), len(table.members) == 1
     listed = () if own is None else tuple(own.peerURLs)
     listened = await listened_urls(config, (*listed, *config.peer_urls))
-    await refuse_clone(config, identity, table, listened, tls)
+    await refuse_clone(config, data_dir, table, listened, tls)
     if config.force_new_cluster and is_alone and set(listed).isdisjoint(listened):
         config = with_new_address(config)
     config = with_current_host(config, own)

@@ -17,13 +17,13 @@ from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, 
 from raftkv.net.connecting import resolved
 from raftkv.startup.reachable import is_this_host
 from raftkv.state.machine import MemberTable
-from raftkv.storage import Identity
-from raftkv.transport.clones import ANOTHER_RUNS, ask_who_runs
+from raftkv.storage import DataDir
+from raftkv.storage.refusal import clone_mark, mark_as_clone
+from raftkv.transport.clones import TO_TEST_A_COPY, CloneError, ask_who_runs
 from raftkv.transport.dialing import ClientContext
 
 ANSWER_S: Final = 1.0
 """Time for a name server, and for a node at the member's address. Behind NAT, this address might never answer."""
-ADVICE: Final = "to test a copy, use raftkv snapshot save --data-dir and raftkv snapshot restore"
 
 
 async def listened_urls(config: ServerConfig, urls: Iterable[str]) -> tuple[str, ...]:
@@ -54,23 +54,23 @@ async def runs_at(urls: Iterable[str], cluster_id: int, member: int, tls: Client
 
 
 async def refuse_clone(
-    config: ServerConfig, identity: Identity, table: MemberTable, listened: Collection[str], tls: ClientContext | None
+    config: ServerConfig, data_dir: DataDir, table: MemberTable, listened: Collection[str], tls: ClientContext | None
 ) -> None:
     """Raises DataDirError if this member runs elsewhere, unless this node would have no contact with its cluster.
 
     The directory gets a mark, because a supervisor would restart the clone until the member is down for a moment.
     """
+    identity, mark = data_dir.identity, clone_mark(data_dir)
     own = table.member(identity.member_id)
     is_apart = all(one.name in config.peer_dial for one in table.members if identity.member_id != one.ID)
     if own is None or (is_apart and not (table.tie_breaker and table.tie_breaker.address)):
         return
     elsewhere = [url for url in own.peerURLs if url not in listened]
-    mark = config.data_dir / f".clone-of-{own.ID:x}"
     if url := await runs_at(elsewhere, identity.cluster_id, own.ID, tls):
-        mark.touch()
-        raise DataDirError(f"{config.data_dir}: {ANOTHER_RUNS}, at {url}, so this data is a copy; {ADVICE}")
+        mark_as_clone(data_dir)
+        raise CloneError(config.data_dir, f"at {url}")
     if mark.exists() and len(elsewhere) == len(own.peerURLs) and not config.force_new_cluster:
         raise DataDirError(
-            f"{config.data_dir}: this data is a copy of a member that has run at {elsewhere[0]}; {ADVICE}. If this node "
-            f"replaces it, run raftkv member update, and remove {mark}"
+            f"{config.data_dir}: this data is a copy of a member that has run at {elsewhere[0]}; {TO_TEST_A_COPY}. "
+            f"If this node replaces it, run raftkv member update, and remove {mark}"
         )

@@ -45,6 +45,17 @@ def recorded_refusal(data_dir: Path) -> DataLostError | MemberRemovedError | Non
         return DivergedError(f"{data_dir}: this data was refused, and {REFUSAL_FILE} is damaged")
 
 
+def clone_mark(data_dir: DataDir) -> Path:
+    """Return the file that exists if this data has run beside its original. It has no effect at the member's address."""
+    return data_dir.path / f".clone-of-{data_dir.identity.member_id:x}"
+
+
+def mark_as_clone(data_dir: DataDir) -> None:
+    with disk_errors(mark := clone_mark(data_dir)):
+        mark.touch()
+        sync_directory(data_dir.path)
+
+
 def end_refusal(data_dir: Path) -> None:
     """Allow the data to be used again, because an operator has made it the data of a new cluster."""
     with disk_errors(data_dir / REFUSAL_FILE):

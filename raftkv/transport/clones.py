@@ -6,36 +6,54 @@ new run ID is checked by a call to the member's address:
 
     this run answers        it is the member
     another run answers     it is a clone
-    nothing answers         it is a clone, unless it listens at this address, and no other run is connected
+    nothing answers         it is a clone if another run is connected. Otherwise, it is the member if it listens at
+                            this address, or if the member has moved
 
-The exception in the last row is for networks in which only one side can open connections. A caller of a release before
-cluster version 9 does not say where it listens, and is assumed to listen at the member's address.
+The last row is for networks in which only one side can open connections, and for outdated peer URLs. A member counts as
+moved if its address has not answered for `MOVED_AFTER_S`, and the caller has all entries that the member last reported
+as committed. A caller of release 0.4 or earlier does not say where it listens, and is assumed to listen at the address.
 
-A clone is refused before its data is compared or recorded, so the member stays valid.
+A clone is refused before its data is compared or recorded, so the member stays valid. A clone that finds out what it is
+marks its directory and stops (`CloneError`), so that it cannot count as moved when the member is down later.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from contextlib import suppress
+from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from raftkv.errors import PeerError, RequestError
+from raftkv.errors import DataDirError, PeerError, RequestError
 from raftkv.pb import peer_pb2
+from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.handshake import Histories
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer
 
+log = logging.getLogger("raftkv.transport")
+
 ANSWER_S: Final = 10.0
 """Time for an answer from the member's address."""
 DOUBT_S: Final = 0.5
 """The same time for a caller that listens at this address, and the time for an open stream to show signs of life."""
+MOVED_AFTER_S: Final = 5.0
+"""Longer than a restart of the member, and than the time in which another peer tells a clone what it is."""
 CLONES_MAX: Final = 256
 """Number of run IDs of clones that are kept. A clone whose ID was dropped is checked like a new caller."""
 ANOTHER_RUNS: Final = "another node runs as this member"
+TO_TEST_A_COPY: Final = "to test a copy, use raftkv snapshot save --data-dir and raftkv snapshot restore"
+
+
+class CloneError(DataDirError):
+    """Another process runs at the address of this member."""
+
+    def __init__(self, data_dir: Path, evidence: str) -> None:
+        super().__init__(f"{data_dir}: {ANOTHER_RUNS}, {evidence}, so this data is a copy; {TO_TEST_A_COPY}")
 
 
 class CloneCheck:
@@ -46,6 +64,8 @@ class CloneCheck:
         self._tls = tls
         self._clones: deque[int] = deque(maxlen=CLONES_MAX)
         """Runs that have called while their member ran. They stay refused while the member is down or cut off."""
+        self._moving: dict[NodeId, tuple[tuple[int, int], float]] = {}
+        """For each member: its last accepted run and the run that calls from elsewhere, and since when it does."""
 
     async def check(self, link: PeerLink, hello: peer_pb2.Hello, *, is_stream: bool) -> None:
         """Raises PeerError unless the caller is the member of `link`. `is_stream` is False for a snapshot."""
@@ -55,7 +75,7 @@ class CloneCheck:
                 raise PeerError(_another_runs(link))
             return
         listens_there = not hello.HasField("place") or not set(link.peer.urls).isdisjoint(hello.place.peer_urls)
-        answer = await self._ask(link, hello.cluster_id, DOUBT_S if listens_there else ANSWER_S)
+        answer = await ask_member(link, hello.cluster_id, self._tls, DOUBT_S if listens_there else ANSWER_S)
         if answer is not None and answer.sender and answer.run_id == hello.run_id:
             return
         is_other = answer is not None and (bool(answer.sender) or hello.HasField("place"))
@@ -64,25 +84,38 @@ class CloneCheck:
         if hello.run_id in self._clones or (link.is_connected and link.run_id != hello.run_id):
             raise PeerError(_another_runs(link))
         if not listens_there:
-            raise PeerError(
-                f"{link.name} does not answer at {', '.join(link.peer.dials)}, so this node might be a copy of it; "
-                f"if the member has moved, run raftkv member update {quote(link.name)} --peer-urls=URLS"
-            )
+            self._check_move(link, hello)
 
-    async def _ask(self, link: PeerLink, cluster_id: int, timeout_s: float) -> peer_pb2.Roster | None:
-        """Call all addresses of a member, and return the first answer that is not from a different member."""
-        calls = [
-            asyncio.create_task(ask_who_runs(address, cluster_id, link.node, self._tls, timeout_s))
-            for address in filter(None, (*link.peer.dials, link.peer.elsewhere))
-        ]
-        try:
-            for call in asyncio.as_completed(calls):
-                if (answer := await call) is not None:
-                    return answer
-            return None
-        finally:
-            for task in calls:
-                task.cancel()
+    def _check_move(self, link: PeerLink, hello: peer_pb2.Hello) -> None:
+        """Raises PeerError unless the member counts as moved. Two callers that compete keep each other out."""
+        now, runs = asyncio.get_running_loop().time(), (link.run_id, hello.run_id)
+        if link.node not in self._moving or self._moving[link.node][0] != runs:
+            self._moving[link.node] = runs, now
+        silent = f"{link.name} does not answer at {', '.join(link.peer.dials)}"
+        advice = f"if the member has moved, run raftkv member update {quote(link.name)} --peer-urls=URLS"
+        if link.claim is not None and hello.claim.last_index < link.claim.commit_index:
+            raise PeerError(f"{silent}, and this node has an older copy of its data; {advice}")
+        if now < self._moving[link.node][1] + MOVED_AFTER_S:
+            raise PeerError(f"{silent}, so this node might be a copy of it, and waits {MOVED_AFTER_S:g} s; {advice}")
+        log.warning("%s, but has called from elsewhere; %s", silent, advice)
+
+
+async def ask_member(
+    link: PeerLink, cluster_id: int, tls: ClientContext | None, timeout_s: float
+) -> peer_pb2.Roster | None:
+    """Call all addresses of a member, and return the first answer that is not from a different member."""
+    calls = [
+        asyncio.create_task(ask_who_runs(address, cluster_id, link.node, tls, timeout_s))
+        for address in filter(None, (*link.peer.dials, link.peer.elsewhere))
+    ]
+    try:
+        for call in asyncio.as_completed(calls):
+            if (answer := await call) is not None:
+                return answer
+        return None
+    finally:
+        for task in calls:
+            task.cancel()
 
 
 async def ask_who_runs(

@@ -29,6 +29,7 @@ from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
+from raftkv.transport.clones import DOUBT_S, ask_member
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.events import Removed
 from raftkv.transport.failure_detection import is_refused
@@ -266,6 +267,8 @@ class Discovery:
         """
         if roster.cluster_id != self._own().cluster_id:
             return
+        if roster.to_clone:
+            self._histories.cloned(link.name)
         if self._node_id in roster.table.removed and (removed := self._histories.removal(link.name, roster.claim)):
             self._on_removed(removed)
         elif why := self._histories.conflict(roster.claim):
@@ -298,7 +301,10 @@ class Discovery:
         return [peer_rpc("Meet", self._serve_meet), peer_rpc("ChangeMembers", self._serve_change)]
 
     async def _serve_meet(self, theirs: peer_pb2.Roster, _call: Call) -> peer_pb2.Roster:
-        if theirs.cluster_id and not self._is_clone(theirs):
+        link = next((one for one in self._links() if one.node == theirs.sender), None)
+        if link is not None and link.is_connected and link.run_id != theirs.run_id:
+            return await self._answer_second_run(link, theirs.run_id)
+        if theirs.cluster_id:
             if len(theirs.table.members) <= ROSTER_MEMBERS_MAX:
                 self._histories.missed(theirs)
             _check_cluster(theirs.cluster_id, self._own())
@@ -306,11 +312,12 @@ class Discovery:
             self._note_unverified(theirs)
         return self._with_claim()
 
-    def _is_clone(self, caller: peer_pb2.Roster) -> bool:
-        """Whether another run of the caller is connected."""
-        return any(
-            link.node == caller.sender and link.is_connected and link.run_id != caller.run_id for link in self._links()
-        )
+    async def _answer_second_run(self, link: PeerLink, run_id: int) -> peer_pb2.Roster:
+        """Answer a caller while another run of its member is connected. The caller's table is not used."""
+        found = await ask_member(link, self._own().cluster_id, self._tls, DOUBT_S)
+        roster = self._with_claim()
+        roster.to_clone = found is not None and found.run_id != run_id
+        return roster
 
     async def _serve_change(self, request: peer_pb2.ChangeMembersRequest, call: Call) -> peer_pb2.ChangeMembersResponse:
         _check_cluster(request.cluster_id, self._own())

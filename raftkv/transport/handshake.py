@@ -71,6 +71,9 @@ class Histories(Protocol):
     def refused(self, peer: NodeId, why: str) -> bool:
         """Report that a verified peer refuses this member's data. Returns whether this member must stop at once."""
 
+    def cloned(self, source: str) -> None:
+        """Report that a verified peer has reached another run of this member at the member's address."""
+
     def missed(self, roster: peer_pb2.Roster) -> None:
         """Report the member table of an unverified caller, which might show that this member has lost data."""
 

@@ -13,7 +13,7 @@ THREE = Layout(3, 3)
 PAIR = Layout(2, 2, has_tie_breaker=True)
 
 
-def simulate(script: Callable[[Cluster], Awaitable[None]], layout: Layout = THREE) -> str:
+def simulate(script: Callable[[Cluster], Awaitable[None]], layout: Layout = THREE, seed: int = 0) -> str:
     """Run `script` on a cluster that has just become whole, and has no other clients. Returns the nodes' log."""
 
     class Scripted(Run):
@@ -26,7 +26,7 @@ def simulate(script: Callable[[Cluster], Awaitable[None]], layout: Layout = THRE
 
     trace: list[str] = []
     try:
-        Scripted(0, trace=trace).run()
+        Scripted(seed, trace=trace).run()
     except Exception as error:
         error.add_note("\n".join(trace[-40:]))
         raise

@@ -47,6 +47,17 @@ def test_a_working_majority_outlasts_a_member_that_was_forced_while_it_was_cut_o
     assert STILL_SERVE in simulate(script)
 
 
+def test_a_forced_member_yields_although_it_has_taken_another_peer_url(monkeypatch):
+    async def script(cluster):
+        single, *others = cluster.hosts
+        monkeypatch.setattr("raftkv.startup.opening.listened_urls", lambda *_: asyncio.sleep(0, ()))  # As behind NAT.
+        single.config = replace(single.config, initial_advertise_peer_urls=("http://alias:2380",))
+        await split(cluster, single, single, others[0])
+        assert [host for host in cluster.hosts if host.node] == others
+
+    assert STILL_SERVE in simulate(script)
+
+
 def test_a_forced_member_stops_a_majority_that_lacks_its_writes_and_has_no_others():
     async def script(cluster):
         single, *others = cluster.hosts

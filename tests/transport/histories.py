@@ -14,6 +14,7 @@ class OneHistory:
     def __init__(self) -> None:
         self.term = 1
         self.recorded: set[int] = set()
+        self.cloned_for: set[str] = set()
         self.has_diverged: list[int] = []
         self.callers: list[peer_pb2.Roster] = []
 
@@ -49,6 +50,9 @@ class OneHistory:
 
     def refused(self, peer: int, why: str) -> bool:
         return True
+
+    def cloned(self, source: str) -> None:
+        self.cloned_for.add(source)
 
     def missed(self, roster: peer_pb2.Roster) -> None:
         self.callers.append(roster)

@@ -12,7 +12,7 @@ from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import Membership, SnapshotMeta
-from raftkv.transport import streams
+from raftkv.transport import clones, streams
 from raftkv.transport.clones import ANOTHER_RUNS
 from tests.support import eventually, free_port
 from tests.transport.test_transport import Peer, connected, peers
@@ -75,7 +75,10 @@ async def test_a_clone_with_the_memory_of_its_member_does_not_replace_its_stream
             await refused(clone)
 
 
-async def test_a_run_at_another_address_counts_only_after_the_member_was_moved_there(tmp_path: Path) -> None:
+async def test_a_run_at_another_address_counts_at_once_if_the_member_was_moved_there(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(clones, "MOVED_AFTER_S", 3600)
     async with peers(tmp_path) as (one, two):
         await connected(one, two)
         await one.transport.close()
@@ -87,6 +90,16 @@ async def test_a_run_at_another_address_counts_only_after_the_member_was_moved_t
             two.transport.set_peers([moved.member()])
 
             await connected(moved, two)
+
+
+async def test_a_clone_that_opens_no_stream_is_told_what_it_is(tmp_path: Path) -> None:
+    async with peers(tmp_path) as (one, two):
+        await connected(one, two)
+
+        async with second_run(two, one, ELSEWHERE) as clone:
+            await eventually(lambda: clone.histories.cloned_for == {"n1"})
+
+        assert not two.histories.cloned_for
 
 
 @pytest.mark.parametrize("is_earlier_release", [False, True])
