@@ -74,6 +74,7 @@ from raftkv.state.auth import Caller
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.mvcc.hashing import StateHash
 from raftkv.transport.events import (
+    PeerConnected,
     PeerEvent,
     PeerLost,
     Received,
@@ -509,6 +510,8 @@ class Node:
                 self.peers.handle(event)
                 if isinstance(event, PeerLost):
                     self._snapshots.peer_lost(event.node)
+                elif isinstance(event, PeerConnected) and event.has_restarted:
+                    self._snapshots.peer_restarted(event.node)
             case SnapshotReceived(message, path):
                 self._take_snapshot(message, path)
             case TieBreakerRead(record):

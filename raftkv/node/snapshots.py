@@ -4,8 +4,8 @@ A snapshot is a consistent copy of the database file (`StateMachine.prepare_snap
 its own, so none waits for another. If the disk has plenty of room, the copy is first written to a file, because the
 database cannot reuse its pages while it is being copied. Otherwise, the copy goes directly to the follower.
 
-A transfer is aborted if the follower stops reading (the transport checks this) or is removed, if this node is no longer
-the leader, or if this node's disk fills up. A follower whose disk has no room is asked at growing intervals.
+A transfer is aborted if the follower stops reading (the transport checks this), restarts or is removed, if this node is
+no longer the leader, or if this node's disk fills up. A follower whose disk has no room is asked at growing intervals.
 """
 
 from __future__ import annotations
@@ -132,6 +132,11 @@ class SnapshotSender:
         self._pauses_s.pop(node, None)
         if self._cancel_retry(node):
             self._raft.snapshot_failed(node)
+
+    def peer_restarted(self, node: NodeId) -> None:
+        """End the transfer to the follower's earlier process. After a power cut, nothing else closes its connection."""
+        if (transfer := self._transfers.get(node)) is not None and transfer.stream is not None:
+            transfer.stream.cancel()
 
     def send_to(self, node: NodeId) -> None:
         """Send a snapshot to this follower, unless a transfer is in progress, whose result the Raft core will get."""

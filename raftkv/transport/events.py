@@ -30,6 +30,8 @@ class PeerConnected:
     """A stream to a peer is open."""
 
     node: NodeId
+    has_restarted: bool = False
+    """Whether the last stream led to another process."""
 
 
 @immutable

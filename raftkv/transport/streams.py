@@ -234,6 +234,7 @@ class Streams:
         reason = CLOSED
         pace = Pace(link.node, stream, self._report, is_mutual=hello.protocol_highest >= PACED)
         link.attach(stream, pace, protocol=hello.protocol_highest)
+        has_restarted = bool(link.run_id) and link.run_id != hello.run_id
         link.run_id = hello.run_id
         link.version_known = version_known(hello)
         link.json_urls = hello.json_urls
@@ -242,7 +243,7 @@ class Streams:
             link.profile = None
         link.claim = hello.claim if hello.HasField("claim") else None
         self.announce([link])  # The logs might have changed during the handshake.
-        self._report(PeerConnected(link.node))
+        self._report(PeerConnected(link.node, has_restarted))
         log.debug("connected with %s", link.name)
         try:
             pace.start()

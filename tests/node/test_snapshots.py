@@ -386,6 +386,17 @@ async def test_a_transfer_to_a_removed_member_is_cancelled(bench: Bench) -> None
     assert bench.courier.receivers == [2, 3]
 
 
+async def test_a_transfer_to_a_member_that_has_restarted_is_cancelled(bench: Bench) -> None:
+    leading(bench.raft)
+    bench.duty.send_to(2)
+    stream = await bench.courier.stream(0)
+
+    bench.duty.peer_restarted(2)
+    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+
+    assert stream.cancelled()
+
+
 class Hanging:
     """A stream whose receiver has a disk that hangs."""
 

@@ -17,6 +17,7 @@ REGRESSIONS = {
     296: "only one follower still receives from the leader",
     353: "a distant member starts with a long election timeout",
     382: "only the leader has a long election timeout",
+    1118: "the power fails while a member stores a snapshot",
 }
 # A seed shows a planted bug only if it passes without the bug.
 SEEDS = sorted({*range(30), *REGRESSIONS, *(known.seed for known in BUGS if known.tier == 4)})
