@@ -66,6 +66,7 @@ class Load:
             case PeerConnected(node):
                 self._stragglers.reported(node, 0.0)
                 self.peer_loads.connected(node)
+                self.serving.connected(node)
             case PeerLost(node):
                 self._snapshot_waits.peer_lost(node)
                 self.serving.peer_lost(node)

@@ -8,7 +8,10 @@ Each member measures its *wait*, which is the longest of these times, whatever t
 
 The leader reports its own wait. A follower stands aside if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
 the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
-leader never stands aside, and neither does the follower of a leader that is too old to report.
+leader does not stand aside, and neither does the follower of a leader that is too old to report.
+
+Without a processor, a member counts few ticks, and would notice very late that it is cut off. It therefore stands aside
+in any role while it has no connection to a leader or a quorum.
 
 Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
 report their own timeouts for this.
@@ -24,7 +27,7 @@ from typing import Final
 
 from raftkv.node.health.health import HealthSample
 from raftkv.raft import Raft
-from raftkv.raft.quorum import quorum_value
+from raftkv.raft.quorum import has_quorum, quorum_value
 from raftkv.raft.types import NodeId
 from raftkv.transport.events import PeerCondition
 
@@ -38,6 +41,7 @@ LEADER_WAIT_KEPT_S: Final = 3.0
 """The leader reports its longest wait of this time, because the followers might meet the same obstacle later."""
 UNANSWERED_KEPT_S: Final = 2.0
 """How long a member stands aside after an unanswered write. Only a new write can show that it has recovered."""
+STARVED: Final = "its process gets too little processor time"
 MARK_EVERY_S: Final = 0.05
 MARKS_MAX: Final = 1200
 """Older marks are dropped, so a wait for entries counts up to a minute or more."""
@@ -61,6 +65,7 @@ class Serving:
         self._term = raft.term
         self._marks: deque[tuple[int, float]] = deque(maxlen=MARKS_MAX)
         """Indexes that are not applied yet, and since when each is known."""
+        self._connected: set[NodeId] = set()
         self._listeners: list[Callable[[str], None]] = []
         self.reason = ""
         self.reports: dict[NodeId, PeerCondition] = {}
@@ -88,7 +93,11 @@ class Serving:
     def received(self, report: PeerCondition) -> None:
         self.reports[report.node] = report
 
+    def connected(self, node: NodeId) -> None:
+        self._connected.add(node)
+
     def peer_lost(self, node: NodeId) -> None:
+        self._connected.discard(node)
         self.reports.pop(node, None)
 
     def tick(
@@ -106,25 +115,38 @@ class Serving:
         raft = self._raft
         self._now_s += passed_s
         behind_s = self._behind_s(done_index)
+        self.patience_s, reason = math.inf, ""
         if raft.leader == raft.node_id:
             self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
-            return
-        self.patience_s = math.inf
         # A report from before the election counts, too, because the next one might wait behind large messages.
-        if (report := self.reports.get(raft.leader)) is not None:
-            self.patience_s = max(PATIENCE_S, WAIT_RATIO * report.wait_s) + round_trip_s
+        elif (report := self.reports.get(raft.leader)) is not None:
             has_reached = report.term == raft.term and done_index >= report.commit_index
             self._has_caught_up |= has_reached or self._now_s > START_S
-        if unanswered_s > self.patience_s:
-            self._unanswered_until = self._now_s + UNANSWERED_KEPT_S
-        waits = (
-            (signs.starved_s, "its process gets too little processor time"),
-            (signs.log_write_s, "its disk does not respond"),
-            (behind_s if self._has_caught_up else 0.0, "it is behind the other members"),
-            (math.inf if self._now_s < self._unanswered_until else 0.0, "its writes do not reach the leader"),
-        )
-        limit_s = self.patience_s / 2 if self.reason else self.patience_s
-        self._set_reason(next((reason for wait_s, reason in waits if wait_s > limit_s), ""))
+            local_s = max(PATIENCE_S, WAIT_RATIO * report.wait_s)
+            self.patience_s = local_s + round_trip_s
+            if unanswered_s > self.patience_s:
+                self._unanswered_until = self._now_s + UNANSWERED_KEPT_S
+            reason = self._longer_wait(signs, behind_s, local_s)
+        if signs.starved_s > PATIENCE_S and self._is_isolated():
+            reason = STARVED
+        self._set_reason(reason)
+
+    def _longer_wait(self, signs: HealthSample, behind_s: float, local_s: float) -> str:
+        """Return the cause of a wait that is too long, if any. `local_s` is the patience without a round trip."""
+        share = 0.5 if self.reason else 1.0
+        if signs.starved_s > share * local_s:
+            return STARVED
+        if signs.log_write_s > share * local_s:
+            return "its disk does not respond"
+        if self._has_caught_up and behind_s > share * self.patience_s:
+            return "it is behind the other members"
+        return "its writes do not reach the leader" if self._now_s < self._unanswered_until else ""
+
+    def _is_isolated(self) -> bool:
+        raft = self._raft
+        if raft.leader in self._connected or not raft.membership.voters:
+            return False
+        return not has_quorum(raft.membership, {raft.node_id, *self._connected})
 
     def _behind_s(self, done_index: int) -> float:
         raft, marks = self._raft, self._marks
@@ -144,8 +166,7 @@ class Serving:
     def _lead(self, wait_s: float) -> None:
         if wait_s >= self._leader_wait_s or self._now_s - self._leader_waited_at > LEADER_WAIT_KEPT_S:
             self._leader_wait_s, self._leader_waited_at = wait_s, self._now_s
-        self.patience_s, self._has_caught_up = math.inf, True
-        self._set_reason("")
+        self._has_caught_up = True
 
     def _set_reason(self, reason: str) -> None:
         before, self.reason = self.reason, reason

@@ -23,6 +23,7 @@ def member(*, leader=2, report=True, leader_wait_s=0.0, timeout_s=0.3):
         SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9, membership=THREE),
         timeout_s=timeout_s,
     )
+    serving.connected(2)
     if report:
         serving.received(PeerCondition(2, 1, 10, leader_wait_s))
     return serving
@@ -91,3 +92,17 @@ def test_a_follower_stands_aside_even_if_the_report_of_a_new_leader_is_stuck():
     serving.received(PeerCondition(2, 0, 10, 0.3))
 
     assert run(serving, 0.1, unanswered_s=1.5)
+
+
+@pytest.mark.parametrize("cause", ["disk", "processor"])
+def test_distance_does_not_excuse_a_fault_of_the_host(cause):
+    assert cause in run(member(), 0.1, round_trip_s=1.8, **CAUSES[cause])
+
+
+@pytest.mark.parametrize("leader", [0, 1, 2])
+def test_a_starved_member_without_connections_stands_aside_in_any_role(leader):
+    serving = member(leader=leader)
+    serving.peer_lost(2)
+
+    assert not run(serving, 2, unanswered_s=2)
+    assert "processor" in run(serving, 0.1, starved_s=1.5)
