@@ -24,11 +24,12 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.system.process import ProcessRef
+from tests.rigs.gauges import cpu_seconds
+from tests.rigs.scratch import scratch_directory
 
 TURN_S = 2.0
 SETTLE_S = 1.0
@@ -152,7 +153,7 @@ def main(rate: float, connections: int, seconds: float) -> Result:
     """  # noqa: D301 - click reads the \b
     port = port_of(*hold_ports(1))
     hosts = ",".join(f"{address}:{port}" for address in ADDRESSES)
-    directory = Path(tempfile.mkdtemp(dir=measure.scratch_directory()))
+    directory = Path(tempfile.mkdtemp(dir=scratch_directory()))
     with ExitStack() as stack:
         running = [
             stack.enter_context(application(0 if number else port, directory / address, hosts, f"{address}:{port}"))
@@ -161,9 +162,9 @@ def main(rate: float, connections: int, seconds: float) -> Result:
         for process in running:
             wait_until_ready(process)
         member = ProcessRef.of(int((directory / ADDRESSES[0] / "node/LOCK").read_text()))
-        cpu_s = measure.cpu_seconds(member.pid)
+        cpu_s = cpu_seconds(member.pid)
         found = uvloop.run(latencies(port, Turns(member), rate=rate, connections=connections, seconds=seconds))
-        cpu_s = measure.cpu_seconds(member.pid) - cpu_s
+        cpu_s = cpu_seconds(member.pid) - cpu_s
     shutil.rmtree(directory)
     alone, beside = rows = [row("alone", found[False]), row("with a member", found[True])]
     cost = {

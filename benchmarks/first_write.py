@@ -16,10 +16,10 @@ import venv
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, fields
 from benchmarks.harness.systems import note
 from tests.rigs.hosts import hosts
+from tests.rigs.scratch import scratch_directory
 
 HOSTS = 3
 PROGRAM = """
@@ -60,7 +60,7 @@ def main() -> Result:
     python -m benchmarks.first_write
     python -m benchmarks.first_write --json
     """  # noqa: D301 - click reads the \b
-    with tempfile.TemporaryDirectory(dir=measure.scratch_directory(), ignore_cleanup_errors=True) as scratch:
+    with tempfile.TemporaryDirectory(dir=scratch_directory(), ignore_cleanup_errors=True) as scratch:
         wheels = Path(scratch).absolute() / "wheels"
         build = ["-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--wheel-dir", str(wheels), "."]
         subprocess.run([sys.executable, *build], check=True)

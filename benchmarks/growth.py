@@ -26,6 +26,7 @@ from benchmarks.harness.systems import note, running, turns
 from benchmarks.loads.load import Load, compact_cluster, fill_cluster, load_cluster
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
+from tests.rigs.scratch import scratch_directory
 
 DISK_BYTES_A_KEY = 1_500
 """Estimated disk space of a node for each key, including the log and a reserve."""
@@ -164,7 +165,7 @@ def size_line(system: str, row: dict[str, Any]) -> str:
 
 def check_disk(keys: int) -> None:
     """Raise a ClickException if the disk has no room for three nodes with this number of keys."""
-    needed, free = 3 * keys * DISK_BYTES_A_KEY, shutil.disk_usage(measure.scratch_directory()).free
+    needed, free = 3 * keys * DISK_BYTES_A_KEY, shutil.disk_usage(scratch_directory()).free
     if needed > free:
         raise click.ClickException(
             f"{keys:,} keys need {needed / 1e9:.0f} GB on three nodes, and {free / 1e9:.0f} are free"

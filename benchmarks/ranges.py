@@ -18,11 +18,11 @@ from contextlib import closing, contextmanager
 from typing import Any, Final
 
 import raftkv
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import note, running
 from raftkv.net.blocking_channel import Channel
 from raftkv.pb import paths, rpc_pb2
+from tests.rigs.gauges import MIB, memory_bytes
 
 VALUE: Final = bytes(range(250)) * 4
 PREFIX: Final = b"range/"
@@ -101,18 +101,18 @@ def peak_memory(pid: int) -> Iterator[Callable[[], float]]:
 
     Yields a function that returns the largest increase of this memory in MiB.
     """
-    before, _ = measure.memory_bytes(pid)
+    before, _ = memory_bytes(pid)
     samples = [before]
     is_over = threading.Event()
 
     def sample() -> None:
         while not is_over.wait(SAMPLE_S):
-            samples.append(measure.memory_bytes(pid)[0])
+            samples.append(memory_bytes(pid)[0])
 
     thread = threading.Thread(target=sample)
     thread.start()
     try:
-        yield lambda: round((max(samples) - before) / measure.MIB, 1)
+        yield lambda: round((max(samples) - before) / MIB, 1)
     finally:
         is_over.set()
         thread.join()

@@ -21,12 +21,12 @@ from typing import Any
 import click
 
 import raftkv
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import note
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
+from tests.rigs.scratch import scratch_directory
 
 VOTERS = 3
 MEMBERS = 5
@@ -171,7 +171,7 @@ def play(cluster: LocalCluster, rng: random.Random, voters: VoterLog) -> None:
 def five_members(replace_after: str) -> Iterator[tuple[LocalCluster, Traffic]]:
     """Start three voters and two spares. Yields the cluster, and clients that have not started to write yet."""
     flags = ("--voters", str(VOTERS), "--replace-after", replace_after)
-    parent = measure.scratch_directory()
+    parent = scratch_directory()
     with LocalCluster.temporary(nodes=MEMBERS, proxy=False, flags=flags, parent=parent) as cluster:
         cluster.up()
         wait_for_voters(cluster)

@@ -7,8 +7,6 @@ import os
 import random
 import secrets
 import shutil
-import subprocess
-import tempfile
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -16,10 +14,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import patch
 
-from raftkv.errors import Unavailable
-from raftkv.lab.cluster.ports import hold_ports, port_of
-from raftkv.net.s3 import S3Client
-from raftkv.system.process import wait_until
+from tests.rigs.minio import running_minio
 
 BUCKET = "backups"
 FAULTS = ("503", "500", "lost request", "lost response", "half a response")
@@ -58,7 +53,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def handle(self) -> None:
         self._minio = http.client.HTTPConnection("127.0.0.1", self.server.minio_port)
-        with closing(self._minio), suppress(ConnectionError):  # MinIO is starting, or the client was killed.
+        with closing(self._minio), suppress(ConnectionError):  # The client was killed.
             super().handle()
 
     def do_GET(self) -> None:
@@ -93,38 +88,9 @@ def minio(failing_share: float) -> Iterator[Proxy]:
     if not shutil.which("minio"):
         raise SystemExit("--s3 needs the program minio (conda-forge: minio-server)")
     with ExitStack() as stack:
-        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="minio-"))
-        with hold_ports(1)[0] as holder:
-            proxy = stack.enter_context(Proxy(port_of(holder)))
+        proxy = stack.enter_context(Proxy(stack.enter_context(running_minio(BUCKET))))
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         stack.callback(proxy.shutdown)
-        stack.enter_context(patch.dict(os.environ, _environment(proxy.server_port), clear=True))
-        command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{proxy.minio_port}", directory]
-        server = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
-        stack.callback(server.kill)
-        with closing(S3Client()) as client:
-            assert wait_until(lambda: has_bucket(client, BUCKET), 60), "MinIO has not started"
+        stack.enter_context(patch.dict(os.environ, AWS_ENDPOINT_URL=f"http://127.0.0.1:{proxy.server_port}"))
         proxy.failing_share = failing_share
         yield proxy
-
-
-def _environment(port: int) -> dict[str, str]:
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "BOTO_", "MINIO_"))}
-    secret = secrets.token_hex(16)
-    return kept | {
-        **dict.fromkeys(("AWS_ACCESS_KEY_ID", "MINIO_ROOT_USER"), "benchmark"),
-        **dict.fromkeys(("AWS_SECRET_ACCESS_KEY", "MINIO_ROOT_PASSWORD"), secret),
-        **dict.fromkeys(("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "BOTO_CONFIG"), os.devnull),
-        **dict.fromkeys(("MINIO_UPDATE", "MINIO_BROWSER"), "off"),
-        "AWS_EC2_METADATA_DISABLED": "true",
-        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
-        "no_proxy": "127.0.0.1",
-    }
-
-
-def has_bucket(client: S3Client, name: str) -> bool:
-    """Create a bucket; False while the server starts."""
-    try:
-        return client.call("create_bucket", Bucket=name).status in (200, 409)
-    except Unavailable:
-        return False

@@ -6,18 +6,12 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
-import subprocess
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
-from benchmarks.disks import missing_for_disks
 from benchmarks.failover.gated_cluster import System
-
-STALL_S = 120
-ATTACH_S = 10.0
+from tests.rigs.disks import missing_for_disks
+from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -97,40 +91,12 @@ def cut_one_link(system: System, leader: str) -> Callable[[], None]:
 def stall_disk(system: System, leader: str) -> Callable[[], None]:
     pid = system.cluster.pid(leader)
     assert pid is not None, f"{leader} has no process"
-    end = delay_syncs(pid, STALL_S)
+    disk = SlowDisk(pid, HANG_S)
 
     def heal() -> None:
-        end()
+        disk.release()
         if system.cluster.pid(leader) is None:
             system.cluster.start([leader])
-
-    return heal
-
-
-def delay_syncs(pid: int, delay_s: float) -> Callable[[], None]:
-    """Delay every sync of a process until the returned function is called: strace stops the thread before the system
-    call. The log also syncs with pwrite64, because its file is open with O_DSYNC.
-    """
-    calls = "fsync,fdatasync,msync,sync_file_range,pwrite64"
-    delay = f"inject={calls}:delay_enter={round(delay_s * 1_000_000)}"
-    strace = subprocess.Popen(
-        ["strace", "-f", "-p", str(pid), "-o", os.devnull, "-e", f"trace={calls}", "-e", delay],
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    assert strace.stderr is not None
-    said = strace.stderr.readline()
-    if "attached" not in said:
-        raise RuntimeError(f"strace cannot attach to process {pid}: {said.strip()}")
-    drain = threading.Thread(target=strace.stderr.read, daemon=True)
-    drain.start()
-
-    def heal() -> None:
-        strace.send_signal(signal.SIGTERM)
-        strace.wait()
-        drain.join()
-        assert strace.stderr is not None
-        strace.stderr.close()
 
     return heal
 
@@ -141,7 +107,7 @@ def fill_disk(system: System, leader: str) -> Callable[[], None]:
     ballast = data / "lost+found" / "ballast"
     handle = os.open(ballast, os.O_CREAT | os.O_WRONLY)
     try:
-        while (free := _bytes_free(data)) > 0:
+        while (free := shutil.disk_usage(data).free) > 0:
             os.posix_fallocate(handle, os.fstat(handle).st_size, free)
     except OSError:
         pass  # This error means that the disk is full.
@@ -154,11 +120,6 @@ def fill_disk(system: System, leader: str) -> Callable[[], None]:
             system.cluster.start([leader])
 
     return heal
-
-
-def _bytes_free(path: Path) -> int:
-    found = os.statvfs(path)
-    return found.f_bavail * found.f_frsize
 
 
 def _others(system: System, leader: str) -> list[str]:
@@ -182,7 +143,7 @@ FAULTS: dict[str, Fault] = {
     "one-link": Fault(title="cut from one of two followers", make=cut_one_link),
     "kill-far": Fault(title="kill -9, members 30 ms apart", make=kill, round_trip_s=0.03),
     "sigstop-far": Fault(title="SIGSTOP, members 30 ms apart", make=pause, round_trip_s=0.03),
-    "disk-stall": Fault(title="every fsync hangs", make=stall_disk, lacks=lacks_program("strace"), hold_s=5.0),
+    "disk-stall": Fault(title="every fsync hangs", make=stall_disk, lacks=missing_for_tracing, hold_s=5.0),
     "disk-full": Fault(
         title="disk full", make=fill_disk, lacks=missing_for_disks, hold_s=8.0, value_bytes=32 * 1024, own_disks=True
     ),

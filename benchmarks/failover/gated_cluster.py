@@ -8,27 +8,30 @@ raftkv's peer links are the links of its local cluster. etcd's peer links are ga
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from itertools import permutations
+from pathlib import Path
 from typing import Self
 
 import grpc
 
-from benchmarks.disks import disks_at
-from benchmarks.harness import measure
 from raftkv.lab.cluster import SERVE, LocalCluster, probe
 from raftkv.lab.cluster.links import PROXY_READY_TEXT, Mode, ProxyControl, Rule
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
 from raftkv.pb import rpc_pb2
 from raftkv.transport.pace import PING_EVERY_S, SAMPLES_KEPT
+from tests.rigs.disks import disks_at
+from tests.rigs.scratch import scratch_directory
 
 CLIENTS = "clients"
 CUT = Rule(mode=Mode.CUT)
+DISK_BYTES = 1 << 30
+"""Room for the data of one round, for a snapshot of it, and for the log."""
 QUIET_S = 0.3
 WAIT_S = 30.0
 Pair = tuple[str, str]
@@ -55,7 +58,7 @@ class System:
         self._gates = {node: next(ports) for node in names} if gates else {}
         arguments = ",".join(f"{node}={port}" for node, port in self._gates.items())
         command = [sys.executable, "-m", "benchmarks.failover.etcd_node", arguments] if gates else SERVE
-        self.cluster = LocalCluster.temporary(command=command, proxy=not gates, parent=measure.scratch_directory())
+        self.cluster = LocalCluster.temporary(command=command, proxy=not gates, parent=scratch_directory())
         self._proxy: subprocess.Popen[str] | None = None
         self._delay = Rule(delay_s=round_trip_s / 2)
         self._peer_rules: dict[Pair, Rule] = {}
@@ -65,8 +68,9 @@ class System:
                 holder.close()  # Free this port for the proxy.
             self._start_proxy()
             if own_disks:
-                images = measure.scratch_directory() / f"disks-{os.getpid()}-{name}"
-                self._disks.enter_context(disks_at([self.cluster.data_path(node) for node in names], images))
+                images = Path(self._disks.enter_context(tempfile.TemporaryDirectory(dir=scratch_directory())))
+                places = [self.cluster.data_path(node) for node in names]
+                self._disks.enter_context(disks_at(places, images, size=DISK_BYTES))
             self.cluster.up()
             if round_trip_s:
                 self.heal_links()

@@ -25,18 +25,19 @@ from typing import Any
 
 import uvloop
 
-from benchmarks.disks import disks_at
 from benchmarks.failover.background import full_rate
 from benchmarks.failover.client import PUT_DEADLINE_S, EtcdClient
 from benchmarks.failover.faults import lacks_program
+from benchmarks.failover.gated_cluster import DISK_BYTES
 from benchmarks.failover.minority_cluster import LASTING_FAULTS, Cluster, distant_link
-from benchmarks.harness import measure
 from benchmarks.harness.runner import fields
 from benchmarks.harness.systems import note
 from raftkv.lab.drill.measuring import longest_outage
 from raftkv.lab.drill.writer import LOAD_CALLERS, LOAD_KEYS, LOAD_VALUE, Writer
 from raftkv.pb import paths
+from tests.rigs.disks import disks_at
 from tests.rigs.hosts import Host, hosts
+from tests.rigs.scratch import scratch_directory
 from tests.support import wait_for
 
 FAR_VOTER = "far-voter"
@@ -104,7 +105,7 @@ def table(rows: Sequence[Row]) -> list[str]:
 
 def _in_new_cluster(system: str, members: int, play: Callable[..., Any], *arguments: Any) -> Any:
     """Return the result of `play(cluster, stack, *arguments)`, which runs on a host next to the members."""
-    with hosts(members + 2) as (*others, clients), tempfile.TemporaryDirectory(dir=measure.scratch_directory()) as path:
+    with hosts(members + 2) as (*others, clients), tempfile.TemporaryDirectory(dir=scratch_directory()) as path:
         order = json.dumps([system, [astuple(host) for host in others], path, play.__name__, arguments])
         with subprocess.Popen(
             clients.command(sys.executable, "-m", __name__, order), stdout=subprocess.PIPE
@@ -172,7 +173,7 @@ def _hold_lease(cluster: Cluster, stack: ExitStack, number: int) -> tuple[int, s
 async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: str, rate: float) -> Row:
     fault, healthy = LASTING_FAULTS[name], cluster.members[0]
     if fault.own_disk:
-        stack.enter_context(disks_at([cluster.sick.data], cluster.sick.data.with_name("images")))
+        stack.enter_context(disks_at([cluster.sick.data], cluster.sick.data.with_name("images"), size=DISK_BYTES))
     _start(cluster)
     cluster.elect(cluster.sick if role == "leader" else healthy)
     holders = dict(_hold_lease(cluster, stack, number) for number in range(LEASES))

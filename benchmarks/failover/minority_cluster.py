@@ -16,15 +16,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from benchmarks.disks import missing_for_disks
-from benchmarks.failover.faults import STALL_S, delay_syncs, lacks_program
+from benchmarks.failover.faults import lacks_program
 from benchmarks.harness.systems import COMMANDS
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import probe
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
+from tests.rigs.disks import missing_for_disks
 from tests.rigs.hosts import Host
 from tests.rigs.slow_network import Link, wide_area_devices
+from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 from tests.support import wait_for
 
 HEAL_S = 20.0
@@ -149,11 +150,11 @@ def distant_link(cluster: Cluster) -> Iterator[None]:
 @contextmanager
 def slow_disk(cluster: Cluster, *, delay_s: float) -> Iterator[None]:
     assert cluster.sick.pid is not None, "the member has ended"
-    end = delay_syncs(cluster.sick.pid, delay_s)
+    disk = SlowDisk(cluster.sick.pid, delay_s)
     try:
         yield
     finally:
-        end()
+        disk.release()
 
 
 @contextmanager
@@ -231,7 +232,7 @@ def running_clone(cluster: Cluster) -> Iterator[None]:
 
 @dataclass(frozen=True)
 class LastingFault:
-    """See `failover_faults.Fault`. `systems` are those into which it can be injected."""
+    """See `faults.Fault`. `systems` are those into which it can be injected."""
 
     title: str
     make: Callable[[Cluster], AbstractContextManager[object]]
@@ -244,8 +245,8 @@ LASTING_FAULTS = {
     "healthy": LastingFault("no fault", nullcontext),
     "narrow-link": LastingFault("sends 500 kbit/s", narrow_link, lacks_program("tc")),
     "distant-link": LastingFault("600 ms from its peers", distant_link),
-    "slow-disk": LastingFault("a disk write takes 100 ms", partial(slow_disk, delay_s=0.1), lacks_program("strace")),
-    "hanging-disk": LastingFault("the disk hangs", partial(slow_disk, delay_s=STALL_S), lacks_program("strace")),
+    "slow-disk": LastingFault("a disk write takes 100 ms", partial(slow_disk, delay_s=0.1), missing_for_tracing),
+    "hanging-disk": LastingFault("the disk hangs", partial(slow_disk, delay_s=HANG_S), missing_for_tracing),
     "nearly-full-disk": LastingFault("32 MiB are free", nearly_full_disk, missing_for_disks, own_disk=True),
     "slow-processor": LastingFault("runs for 5 ms in 100", slow_processor),
     # Go reads the clock without the C library, so faketime has no effect on etcd.

@@ -5,15 +5,15 @@ from __future__ import annotations
 import os
 import platform
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
 from raftkv.lab.cluster import LocalCluster, probe
+from tests.rigs.gauges import MIB, allocated_bytes, cpu_seconds, lines_of, memory_bytes
+from tests.rigs.scratch import SCRATCH, file_system_of
 
-SCRATCH = Path(".raftkv")
-MIB = 1024 * 1024
 QUIET_S, QUIET_SHARE = 0.5, 0.1
 """Nodes are quiet if together they use less than this share of a processor for this number of seconds."""
 QUIET_WAIT_S = 30.0
@@ -44,28 +44,6 @@ class Leadership:
     leader: str | None
     term: int
     revision: int
-
-
-def scratch_directory() -> Path:
-    """Return a directory for the data of benchmark clusters. The working directory must be on a real disk.
-
-    Raises:
-        SystemExit: the directory is on a tmpfs, where an fsync has no effect.
-    """
-    SCRATCH.mkdir(exist_ok=True)
-    if (kind := file_system_of(SCRATCH)) in ("tmpfs", "ramfs"):
-        raise SystemExit(f"{SCRATCH.absolute()} is on a {kind}: run benchmarks from a directory on a real disk")
-    return SCRATCH
-
-
-def file_system_of(path: Path) -> str:
-    """Return the type of the file system that contains a path."""
-    best, kind = "", "unknown"
-    for line in Path("/proc/mounts").read_text().splitlines():
-        _, mount, fs, *_ = line.split()
-        if path.absolute().is_relative_to(mount) and len(mount) >= len(best):
-            best, kind = mount, fs
-    return kind
 
 
 def leadership(cluster: LocalCluster) -> Leadership:
@@ -129,64 +107,21 @@ def wait_until_quiet(cluster: LocalCluster) -> None:
             return
 
 
-def memory_bytes(pid: int) -> tuple[int, int]:
-    """Return the size of the memory that a process has allocated itself, and the size of its pages of mapped files.
-    The first includes files in memory, such as a node's index, because the kernel cannot free them.
-    """
-    fields = smaps_rollup(_lines(f"/proc/{pid}/smaps_rollup"))
-    own = fields.get("Anonymous", 0) + fields.get("Pss_Shmem", 0)
-    return own, fields.get("Rss", 0) - own
-
-
-def smaps_rollup(lines: Sequence[str]) -> dict[str, int]:
-    """Return the sizes in /proc/PID/smaps_rollup by name, in bytes.
-
-    The `Private_*` sizes include all pages that no other process has mapped, such as those of a database file. The size
-    `Anonymous` is the memory that the process has allocated itself.
-    """
-    found = {}
-    for line in lines[1:]:  # Skip the first line, which contains only a range of addresses.
-        name, _, size = line.partition(":")
-        found[name] = int(size.split()[0]) * 1024
-    return found
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the processor time that a process has used, in seconds."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except OSError:
-        return 0.0
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def device_bytes_written(path: Path) -> int | None:
     """Return the bytes that all processes have written to the block device of a path, or None if it has none."""
     device = path.stat().st_dev
-    lines = _lines(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    lines = lines_of(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
     return int(lines[0].split()[6]) * 512 if lines else None  # Linux counts sectors of 512 bytes on every device.
-
-
-def allocated_bytes(path: Path) -> int:
-    """Return the disk space of all files below a directory, without those that are deleted meanwhile."""
-    total = 0
-    for root, _, names in os.walk(path):
-        for name in names:
-            try:
-                total += os.stat(os.path.join(root, name)).st_blocks * 512
-            except FileNotFoundError:
-                continue
-    return total
 
 
 def machine() -> dict[str, Any]:
     """Return the properties of the host that affect the figures."""
     SCRATCH.mkdir(exist_ok=True)
     model = next(
-        (line.partition(":")[2].strip() for line in _lines("/proc/cpuinfo") if line.startswith("model name")),
+        (line.partition(":")[2].strip() for line in lines_of("/proc/cpuinfo") if line.startswith("model name")),
         platform.machine(),
     )
-    memory = next((int(line.split()[1]) for line in _lines("/proc/meminfo") if line.startswith("MemTotal")), 0)
+    memory = next((int(line.split()[1]) for line in lines_of("/proc/meminfo") if line.startswith("MemTotal")), 0)
     return {
         "cpu": model,
         "cores": os.cpu_count(),
@@ -222,10 +157,3 @@ def node_line(node: NodeFigures | Mapping[str, Any]) -> str:
         f"{found['name']}: {found['private_mib']} MiB private, {found['mapped_mib']} MiB of mapped files; "
         f"{found['disk_mib']} MiB on disk, {found['log_mib']} of it log; {found['cpu_s']} s of CPU"
     )
-
-
-def _lines(path: str) -> list[str]:
-    try:
-        return Path(path).read_text().splitlines()
-    except OSError:
-        return []

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 
 import click
 
-from benchmarks.harness import measure
 from raftkv.lab.cluster import SERVE, LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
+from tests.rigs.scratch import scratch_directory
 
 COMMANDS: dict[str, Sequence[str]] = {"raftkv": SERVE, "etcd": ["etcd"]}
 QUOTA_BYTES = 8 * 1024**3
@@ -36,7 +36,7 @@ def running(
     With TLS, the nodes do not require client certificates, because h2load has none.
     """
     flags = ["--quota-backend-bytes", str(quota_bytes), *(("--trusted-ca-file", "") if tls else ())]
-    parent = measure.scratch_directory()
+    parent = scratch_directory()
     with LocalCluster.temporary(
         command=command or COMMANDS[system], flags=flags, proxy=False, tls=tls, parent=parent
     ) as cluster:
@@ -51,7 +51,7 @@ def redis_running(*packages: str) -> Iterator[int]:
     if not (shutil.which("redis-server") and all(map(importlib.util.find_spec, packages))):
         raise click.ClickException(f"--against needs: apt install redis-server; pip install {' '.join(packages)}")
     (holder,) = hold_ports(1)
-    with holder, tempfile.TemporaryDirectory(dir=measure.scratch_directory()) as directory:
+    with holder, tempfile.TemporaryDirectory(dir=scratch_directory()) as directory:
         port = port_of(holder)
         flags = ["--bind", "127.0.0.1", "--port", str(port), "--appendonly", "yes", "--appendfsync", "always"]
         command = ["redis-server", *flags, "--save", "", "--dir", directory]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
@@ -15,8 +14,7 @@ from raftkv.cli import main
 from raftkv.raft.messages import Message
 from raftkv.server.metrics.raftkv_metrics import OwnCollector
 from raftkv.transport.transport import PeerTransport
-
-MESSAGES: Final = "benchmark_messages_total"
+from tests.rigs.costs import MESSAGES
 
 
 def install() -> None:

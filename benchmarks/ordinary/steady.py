@@ -29,6 +29,7 @@ from raftkv.errors import Code
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.grpc_status import End
 from raftkv.pb import paths, rpc_pb2
+from tests.rigs.costs import counting
 
 KEYS: Final = 5000
 VALUE: Final = random.Random(0).randbytes(1000)
@@ -147,7 +148,7 @@ def measure_rates(cluster: LocalCluster, rates: Sequence[int], seconds: float, k
             runner.run(load.open(keys))
             for rate in rates:
                 runner.run(load.run(rate, WARMUP_S))
-                with costs.counting(cluster) as spent:
+                with counting(cluster) as spent:
                     figures = runner.run(load.run(rate, seconds))
                 figures["cpu_percent"] = 100 * spent.cpu_s / seconds
                 found[rate] = figures | spent.per_call(int(figures["calls"]))

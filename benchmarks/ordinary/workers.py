@@ -24,6 +24,7 @@ from benchmarks.ordinary.costs import Figures
 from benchmarks.ordinary.worker_calls import REDIS_CALLS, THREADS, Work, prepare, repeat
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
+from tests.rigs.costs import counting
 
 _COLUMNS: Final = {"per_s": "calls per second", "p50_ms": "p50, ms", "p99_ms": "p99, ms", "client_us": "client, µs"}
 _RATIOS: Final = {
@@ -38,7 +39,7 @@ _RATIOS: Final = {
 def measure_work(cluster: LocalCluster, workers: Sequence[Executor], work: Work, seconds: float) -> Figures:
     for prepared in [worker.submit(prepare, work) for worker in workers]:
         prepared.result()
-    with costs.counting(cluster) as spent:
+    with counting(cluster) as spent:
         began = time.monotonic()
         results = [one.result() for one in [worker.submit(repeat, began + seconds) for worker in workers]]
         took_s = time.monotonic() - began

@@ -20,13 +20,13 @@ from typing import Any
 import click
 import uvloop
 
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, against_option, benchmark, option
 from benchmarks.harness.systems import COMMANDS, QUOTA_BYTES, note, running, turns
 from benchmarks.soak import report as soak_report
 from benchmarks.soak.data import SHAPES, Shape
 from benchmarks.soak.run import TRIALS, Plan, Soak
 from raftkv.cli.options import FiniteRange
+from tests.rigs.scratch import scratch_directory
 
 ALL_LOADS = ("put", "million", "kubernetes", "large")
 DISK_FACTOR = 6
@@ -39,7 +39,7 @@ def shapes_of(operations: Sequence[str], keys: int | None, size_gb: float) -> di
     for name in operations:
         shape = SHAPES[name]
         shapes[name] = shape.with_size(size_gb * 1e9) if name == "large" else replace(shape, keys=keys or shape.keys)
-        needed, free = DISK_FACTOR * shapes[name].stored_bytes, shutil.disk_usage(measure.scratch_directory()).free
+        needed, free = DISK_FACTOR * shapes[name].stored_bytes, shutil.disk_usage(scratch_directory()).free
         if needed > free:
             raise click.UsageError(
                 f"the load {name} needs {needed / 1e9:,.0f} GB of disk space, but {free / 1e9:,.0f} GB are free: "

@@ -26,6 +26,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.errors import LabError
 from raftkv.net.grpc_status import CallEnded
 from raftkv.pb import paths, rpc_pb2
+from tests.rigs.gauges import cpu_seconds
 
 TRIALS: Final = ("member-down", "flood", "restart")
 FLOOD_FACTOR: Final = 3
@@ -266,7 +267,7 @@ class _Meter:
         self._cpu_s, self._device_bytes, self._quiet_calls = self._counters()
 
     def _counters(self) -> tuple[dict[str, float], int | None, dict[str, int]]:
-        cpu_s = {name: measure.cpu_seconds(pid) for name, pid in self._pids.items()} | {"load": time.process_time()}
+        cpu_s = {name: cpu_seconds(pid) for name, pid in self._pids.items()} | {"load": time.process_time()}
         calls = {kind: len(self._quiet.seconds[kind]) for kind in ("put", "get")}
         return cpu_s, measure.device_bytes_written(self._cluster.directory), calls
 

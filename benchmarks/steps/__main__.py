@@ -23,7 +23,6 @@ import grpc
 from google.protobuf import json_format
 
 import raftkv
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import QUOTA_BYTES, note
 from benchmarks.permissions import PASSWORD, Auth
@@ -32,6 +31,7 @@ from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import auth_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
+from tests.rigs.scratch import scratch_directory
 
 CALL_S = 120.0
 IN_FLIGHT = 200
@@ -305,7 +305,7 @@ def main(names: tuple[str, ...], scale: float, limit_ms: float) -> Result:
     rows: list[dict[str, Any]] = []
     command = [sys.executable, "-m", "benchmarks.steps.measured_node", "serve"]
     flags = ["--quota-backend-bytes", str(QUOTA_BYTES)]
-    parent = measure.scratch_directory()
+    parent = scratch_directory()
     with LocalCluster.temporary(nodes=1, command=command, flags=flags, proxy=False, parent=parent) as cluster:
         cluster.up()
         endpoint = cluster.endpoint("n1")

@@ -24,7 +24,6 @@ import click
 import uvloop
 
 import raftkv
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import note
 from raftkv.cli.options import FiniteRange
@@ -32,6 +31,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.lab.drill.measuring import longest_outage
 from raftkv.lab.drill.writer import Writer
+from tests.rigs.scratch import scratch_directory
 
 CALLERS = 8
 PUT_S = 1.0
@@ -98,7 +98,7 @@ def record(delay_ms: float) -> Iterator[str]:
 
     The argument `delay_ms` is the round-trip time to this node, in milliseconds.
     """
-    with LocalCluster.temporary(nodes=1, proxy=False, parent=measure.scratch_directory()) as third:
+    with LocalCluster.temporary(nodes=1, proxy=False, parent=scratch_directory()) as third:
         third.up()
         endpoint = third.endpoint("n1")
         if not delay_ms:
@@ -218,7 +218,7 @@ def main(rounds: int, record_delay_ms: float, has_sites: bool) -> Result:
     """  # noqa: D301 - click reads the \b
     with record(record_delay_ms) as url:
         flags = ("--tie-breaker", url)
-        parent = measure.scratch_directory()
+        parent = scratch_directory()
         with LocalCluster.temporary(
             nodes=4 if has_sites else 2, proxy=has_sites, flags=flags, parent=parent
         ) as cluster:

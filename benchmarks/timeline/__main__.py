@@ -22,7 +22,6 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import QUOTA_BYTES, note
 from benchmarks.loads.h2load import request_of
@@ -31,6 +30,7 @@ from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.blocking_channel import Channel
 from raftkv.pb import paths, rpc_pb2
+from tests.rigs.scratch import scratch_directory
 
 OPERATIONS: Final = ("put", "get", "event")
 WARM_UP_REQUESTS: Final = 50
@@ -139,7 +139,7 @@ def traced_cluster() -> Iterator[tuple[LocalCluster, str]]:
     """Start three nodes that record their steps. Yields the cluster and the name of its leader."""
     command = [sys.executable, "-m", "benchmarks.timeline.traced_node", "serve"]
     flags = ["--quota-backend-bytes", str(QUOTA_BYTES)]
-    parent = measure.scratch_directory()
+    parent = scratch_directory()
     with LocalCluster.temporary(command=command, flags=flags, proxy=False, parent=parent) as cluster:
         note("starting 3 nodes")
         yield cluster, cluster.up()

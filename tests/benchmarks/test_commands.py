@@ -1,6 +1,7 @@
 """The command lines of the benchmarks."""
 
 import importlib
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -50,3 +51,10 @@ def test_a_benchmark_without_its_packages_says_how_to_install_them():
 
     assert ended.returncode == 1
     assert ended.stderr.endswith("numpy, uvloop: pip install '.[server,dev]'\n")
+
+
+def test_only_the_tests_of_benchmarks_import_benchmarks():
+    importing = re.compile(r"^\s*(from|import) benchmarks\b", re.MULTILINE)
+    files = (path for top in ("raftkv", "cluster", "tests") for path in (ROOT / top).rglob("*.py"))
+
+    assert {path.parent for path in files if importing.search(path.read_text())} == {Path(__file__).parent}

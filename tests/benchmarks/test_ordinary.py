@@ -9,6 +9,7 @@ from benchmarks.ordinary import costs, steady
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.blocking_channel import Channel
 from raftkv.pb import paths, rpc_pb2
+from tests.rigs.costs import counting
 from tests.support import WAIT_S
 
 pytestmark = pytest.mark.long
@@ -34,7 +35,7 @@ def test_requests_log_entries_and_messages_of_a_lone_call(cluster, path, member,
     only_a_key = rpc_pb2.RangeRequest(key=b"key").SerializeToString()
     endpoint = endpoints_leader_first(cluster)[member]
 
-    with closing(Channel(endpoint, None, timeout_s=WAIT_S)) as channel, costs.counting(cluster) as spent:
+    with closing(Channel(endpoint, None, timeout_s=WAIT_S)) as channel, counting(cluster) as spent:
         for _ in range(CALLS):
             channel.ask(path, only_a_key, timeout_s=WAIT_S)
 

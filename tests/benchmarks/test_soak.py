@@ -70,7 +70,7 @@ def test_a_load_that_exceeds_the_disk_is_refused_before_any_node_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("benchmarks.harness.measure.scratch_directory", lambda: tmp_path)
+    monkeypatch.setattr("benchmarks.harness.systems.scratch_directory", lambda: tmp_path)
 
     result = CliRunner().invoke(soak.main, ["--operation", "large", "--size-gb", "1e9"])
 

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 import raftkv
-from benchmarks.ordinary.costs import counting
 from raftkv.adapters.django.cache import RaftkvCache
 from raftkv.adapters.rate_limits import RaftkvStorage
 from raftkv.client.threads.direct_line import CALLS_BEFORE
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION
+from tests.rigs.costs import counting
 from tests.support import WAIT_S
 from tests.versions.clusters import wait_for_cluster_version
 

@@ -18,8 +18,8 @@ import raftkv
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.links import Mode, Rule
-from tests.nemesis import disks
 from tests.nemesis.members import Slots
+from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 
 HOLD_S = (0.2, 2.5)
 COMPACT_TIMEOUT_S = 2.0
@@ -49,7 +49,7 @@ class Nemesis:
         self.cluster = cluster
         self.rng = rng
         self.slots = Slots(cluster)
-        self.tracers = disks.Tracers()
+        self._slow_disks: dict[int, SlowDisk] = {}
 
     def do(self, fault: str) -> str:
         """Raises LabError."""
@@ -59,7 +59,7 @@ class Nemesis:
         """Repair everything in random order: resume, heal and start nodes. Raises LabError if a node does not come
         back.
         """
-        self.tracers.release()
+        self._release_disks()
         wake, dead = self._names_that_are("paused"), [name for name in self._dead() if name not in self.slots.away]
         steps: list[Callable[[], None]] = [
             lambda: self.cluster.resume(*wake) if wake else None,
@@ -74,7 +74,7 @@ class Nemesis:
 
     def release(self) -> None:
         """Stop what this process does to the nodes. The cluster may stay broken."""
-        self.tracers.release()
+        self._release_disks()
 
     def crashed(self) -> list[str]:
         """Nodes that have exited by themselves. Only a removed member may do that."""
@@ -171,7 +171,7 @@ class Nemesis:
         return self._slow_down(self.rng.choice([0.02, 0.1, 0.4]))
 
     def hung_disk(self) -> str:
-        return self._slow_down(disks.HANG_S)
+        return self._slow_down(HANG_S)
 
     # Members and leadership
 
@@ -230,8 +230,8 @@ class Nemesis:
         alive = {name: pid for name in names if (pid := self.cluster.pid(name)) is not None}
         if not alive:
             return "nobody left to kill"
-        for pid in alive.values():
-            self.tracers.abandon(pid)
+        for pid in self._slow_disks.keys() & alive.values():
+            self._slow_disks.pop(pid).abandon()
         self.cluster.kill(*alive)
         return f"killed {', '.join(alive)}"
 
@@ -242,15 +242,22 @@ class Nemesis:
         self.cluster.pause(*running)
         return f"paused {', '.join(running)}"
 
+    def _release_disks(self) -> None:
+        while self._slow_disks:
+            self._slow_disks.popitem()[1].release()
+
     def _slow_down(self, delay_s: float) -> str:
-        if not disks.is_possible():
+        if missing_for_tracing():
             return "no strace: the disk stays as it is"
         name = self._leader() if self.rng.random() < 0.5 else self._some(1)[0]
         pid = self.cluster.pid(name)
         if pid is None:
             return f"{name} is dead, and so is its disk"
-        self.tracers.slow_down(pid, delay_s)
-        return f"hung the disk of {name}" if delay_s == disks.HANG_S else f"slowed the disk of {name} by {delay_s:g} s"
+        try:
+            self._slow_disks[pid] = SlowDisk(pid, delay_s)
+        except ProcessLookupError as error:
+            return f"the disk of {name} stays as it is: {error}"
+        return f"hung the disk of {name}" if delay_s == HANG_S else f"slowed the disk of {name} by {delay_s:g} s"
 
     def _cut_off(self, name: str, mode: Mode) -> str:
         self.cluster.partition([[name], self._others(name)], mode=mode)

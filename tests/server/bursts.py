@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from pathlib import Path
 
 import grpc
 from google.protobuf.message import Message
+
+from tests.rigs.gauges import heap_bytes
 
 CONNECTIONS = 8
 LOOK_S = 0.02
@@ -71,7 +71,7 @@ async def _answer(channel: grpc.aio.Channel, path: str, raw: bytes, timeout_s: f
 async def _watched(process: int, found: Burst) -> AsyncIterator[None]:
     async def look() -> None:
         while True:
-            found.peak_bytes = max(found.peak_bytes, memory_bytes(process))
+            found.peak_bytes = max(found.peak_bytes, heap_bytes(process))
             await asyncio.sleep(LOOK_S)
 
     looking = asyncio.create_task(look())
@@ -79,10 +79,3 @@ async def _watched(process: int, found: Burst) -> AsyncIterator[None]:
         yield
     finally:
         looking.cancel()
-
-
-def memory_bytes(process: int) -> int:
-    """Private memory of a process, without pages of mapped files."""
-    found = re.search(r"^RssAnon:\s+(\d+) kB", Path(f"/proc/{process}/status").read_text(), re.MULTILINE)
-    assert found is not None
-    return int(found[1]) * 1024

@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from benchmarks.harness.measure import scratch_directory
+from tests.rigs.scratch import scratch_directory
 from tests.year.hosts import Month, run_year
 
 MONTHS = 12

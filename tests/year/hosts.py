@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import raftkv
-from benchmarks.harness.measure import MIB, allocated_bytes, memory_bytes
 from raftkv.system.process import end_all
 from tests.embedded.conftest import member_of
+from tests.rigs.gauges import MIB, allocated_bytes, memory_bytes
 from tests.support import PROGRAM_S, free_port, wait_for
 from tests.year import application
 from tests.year.application import CHAINS, job_of

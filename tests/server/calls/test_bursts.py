@@ -17,7 +17,8 @@ from raftkv.net.http2 import frames, hpack
 from raftkv.pb import election_pb2, health_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
 from raftkv.server.calls.long_reads import UNTAKEN_BYTES_MAX
-from tests.server.bursts import burst, memory_bytes
+from tests.rigs.gauges import heap_bytes
+from tests.server.bursts import burst
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Serving, servers_in
 from tests.support import wait_for
@@ -147,7 +148,7 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
             """On a busy host most of the calls are refused, and the server soon reads no more from this client."""
             ask(1)
             time.sleep(0.2)
-            return memory_bytes(large.process.pid) > UNTAKEN_BYTES_MAX
+            return heap_bytes(large.process.pid) > UNTAKEN_BYTES_MAX
 
         ask(CALLS)
         for _ in range(100):  # If the host is too busy to fill the memory, the same calls are repeated.
@@ -155,5 +156,5 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
                 break
 
         assert_answers_others(large)
-        assert memory_bytes(large.process.pid) < MEMORY_BYTES_MAX
-    wait_for(lambda: memory_bytes(large.process.pid) < UNTAKEN_BYTES_MAX / 2)  # The memory returns to the system.
+        assert heap_bytes(large.process.pid) < MEMORY_BYTES_MAX
+    wait_for(lambda: heap_bytes(large.process.pid) < UNTAKEN_BYTES_MAX / 2)  # The memory returns to the system.

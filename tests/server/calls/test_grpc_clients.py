@@ -4,15 +4,14 @@ continue.
 
 from __future__ import annotations
 
-import re
 import subprocess
-from pathlib import Path
 
 import grpc
 import pytest
 
 from raftkv.pb import rpc_pb2
 from tests.needs import needs
+from tests.rigs.gauges import MIB, heap_bytes
 from tests.server.calls_counted import calls_ended, calls_under_way
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
@@ -24,12 +23,6 @@ pytestmark = pytest.mark.long
 
 MEGABYTE = 1 << 20
 WATCH = "/etcdserverpb.Watch/Watch"
-
-
-def resident_mib(serving: Serving) -> float:
-    found = re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{serving.process.pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) / 1024
 
 
 def test_five_thousand_puts_at_once_on_one_channel_all_succeed(api: Api) -> None:
@@ -87,11 +80,11 @@ def test_unread_grpc_responses_are_limited_and_block_no_other_client(alone: Serv
         ended = calls_ended(alone.endpoint, "Range")
         client.ask_often("/etcdserverpb.KV/Range", request, 20)  # More than the sockets' buffers hold.
         wait_for(lambda: calls_ended(alone.endpoint, "Range") == ended + 20)
-        before = resident_mib(alone)
+        before = heap_bytes(alone.process.pid) / MIB
         client.ask_often("/etcdserverpb.KV/Range", request, 400)
         for _ in range(20):
             assert api.get(b"large").count == 1
-        assert resident_mib(alone) - before < 50
+        assert heap_bytes(alone.process.pid) / MIB - before < 50
 
         client.read_until(lambda: len(client.statuses) == 420)
 

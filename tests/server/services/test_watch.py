@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
 import signal
 import subprocess
 import uuid
 from collections.abc import Callable
 from itertools import permutations
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,6 +14,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.needs import needs
+from tests.rigs.gauges import MIB, heap_bytes
 from tests.server.beside_etcd import Beside
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
@@ -254,12 +253,6 @@ def test_too_many_watches_of_one_connection_are_refused_with_the_limit(servers: 
     api.close()
 
 
-def resident_mib(pid: int) -> float:
-    found = re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) / 1024
-
-
 @pytest.mark.long
 def test_events_for_a_watch_client_that_never_reads_are_limited_in_memory(servers: Servers) -> None:
     server = servers.start().ready()
@@ -273,11 +266,11 @@ def test_events_for_a_watch_client_that_never_reads_are_limited_in_memory(server
         stream.created(b"a", b"z")
         api.put(b"k", bytes(1000))
         stream.events(1)
-        before = resident_mib(server.process.pid)
+        before = heap_bytes(server.process.pid) / MIB
         for _ in range(80):  # 20 streams of 80 MB, if all unread events were kept.
             api.put(b"k", bytes(1_000_000))
             assert stream.events(1)[0][1] == b"k"
-        grown = resident_mib(server.process.pid) - before
+        grown = heap_bytes(server.process.pid) / MIB - before
     assert grown < 300, f"{grown:.0f} MiB more after 80 MB were put"
     for call in silent:
         call.cancel()

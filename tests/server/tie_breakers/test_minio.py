@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-from raftkv.errors import Unavailable
-from raftkv.net.s3 import S3Client
 from raftkv.server.tie_breakers import Record
 from raftkv.server.tie_breakers.s3 import S3Object
 from tests.needs import needs
-from tests.server.tie_breakers.s3_server import configure_aws
+from tests.rigs.minio import running_minio
 from tests.server.tie_breakers.test_record import SEALED, WON
-from tests.support import free_port, wait_for
 
 WRITERS = 4
 WRITES = 20
@@ -27,31 +20,9 @@ pytestmark = needs("minio")
 
 
 @pytest.fixture
-def minio(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """MinIO with a bucket, named by the AWS variables."""
-    address = f"127.0.0.1:{free_port()}"
-    configure_aws(monkeypatch, tmp_path, f"http://{address}")
-    environment = os.environ | {
-        "MINIO_ROOT_USER": "test-key",
-        "MINIO_ROOT_PASSWORD": "test-secret",
-        "MINIO_UPDATE": "off",
-    }
-    command = ["minio", "server", "--quiet", "--address", address, str(tmp_path / "data")]
-    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
-        try:
-            with closing(S3Client(lambda: None)) as client:
-                wait_for(lambda: has_bucket(client), "bucket")
-            yield
-        finally:
-            server.kill()
-
-
-def has_bucket(client: S3Client) -> bool:
-    """Create the bucket; False while the server starts."""
-    try:
-        return client.call("create_bucket", Bucket="ties").status in (200, 409)
-    except Unavailable:
-        return False
+def minio() -> Iterator[None]:
+    with running_minio("ties"):
+        yield
 
 
 async def test_minio_passes_the_check_of_a_new_record(minio: None) -> None:

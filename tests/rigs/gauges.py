@@ -1,0 +1,67 @@
+"""The memory and processor time of a process, from Linux's /proc, and the disk space of a directory."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+MIB = 1024 * 1024
+
+
+def heap_bytes(pid: int) -> int:
+    """Return the memory of a running process without any files, such as a node's index. This is cheap enough to poll."""
+    found = re.search(r"^RssAnon:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text(), re.MULTILINE)
+    assert found is not None, f"process {pid} has ended"
+    return int(found[1]) * 1024
+
+
+def memory_bytes(pid: int) -> tuple[int, int]:
+    """Return the size of the memory that a process has allocated itself, and the size of its pages of mapped files.
+    The first includes files in memory, such as a node's index, because the kernel cannot free them.
+    """
+    fields = smaps_rollup(lines_of(f"/proc/{pid}/smaps_rollup"))
+    own = fields.get("Anonymous", 0) + fields.get("Pss_Shmem", 0)
+    return own, fields.get("Rss", 0) - own
+
+
+def smaps_rollup(lines: Sequence[str]) -> dict[str, int]:
+    """Return the sizes in /proc/PID/smaps_rollup by name, in bytes.
+
+    The `Private_*` sizes include all pages that no other process has mapped, such as those of a database file. The size
+    `Anonymous` is the memory that the process has allocated itself.
+    """
+    found = {}
+    for line in lines[1:]:  # Skip the first line, which contains only a range of addresses.
+        name, _, size = line.partition(":")
+        found[name] = int(size.split()[0]) * 1024
+    return found
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the processor time that a process has used, in seconds."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except OSError:
+        return 0.0
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def allocated_bytes(path: Path) -> int:
+    """Return the disk space of all files below a directory, without those that are deleted meanwhile."""
+    total = 0
+    for root, _, names in os.walk(path):
+        for name in names:
+            try:
+                total += os.stat(os.path.join(root, name)).st_blocks * 512
+            except FileNotFoundError:
+                continue
+    return total
+
+
+def lines_of(path: str) -> list[str]:
+    try:
+        return Path(path).read_text().splitlines()
+    except OSError:
+        return []

@@ -1,0 +1,22 @@
+import mmap
+import os
+from pathlib import Path
+
+from tests.rigs.gauges import MIB, memory_bytes
+
+
+def test_private_memory_excludes_pages_of_mapped_files(tmp_path: Path) -> None:
+    path = tmp_path / "mapped"
+    path.write_bytes(os.urandom(32 * MIB))
+    private_before, mapped_before = memory_bytes(os.getpid())
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as pages:
+        sum(pages[at] for at in range(0, len(pages), 4096))
+
+        private, mapped = memory_bytes(os.getpid())
+
+    assert mapped - mapped_before > 30 * MIB
+    assert private - private_before < 8 * MIB
+
+
+def test_the_memory_of_an_ended_process_is_zero() -> None:
+    assert memory_bytes(0) == (0, 0)
