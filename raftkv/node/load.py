@@ -17,7 +17,7 @@ from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits, Stragglers
 from raftkv.node.requests.requests import Requests
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId
-from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, PeerLoad, PeerLost
+from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, PeerLoad, PeerLost, SnapshotSlow
 
 log = logging.getLogger("raftkv.node")
 
@@ -67,6 +67,8 @@ class Load:
                 self._stragglers.reported(node, 0.0)
                 self.peer_loads.connected(node)
                 self.serving.connected(node)
+            case SnapshotSlow(node):
+                self._snapshot_waits.found_slow(node, self._loop.time())
             case PeerLost(node):
                 self._snapshot_waits.peer_lost(node)
                 self.serving.peer_lost(node)

@@ -50,6 +50,8 @@ HELP_SHARE: Final = 0.3
 """Lowest limit for the sake of another member, as a share of the speed."""
 SNAPSHOT_HELP_S: Final = 60.0
 """Maximum time for which writes are slowed down for a follower's snapshots, once per connection."""
+SLOW_SNAPSHOT_S: Final = 0.3
+"""This help pauses for so long after each report that the follower takes its snapshot slowly."""
 BACKLOG_BYTES_MIN: Final = 64 << 10
 """Fewer bytes are no backlog, because a follower delays this many on purpose (`applier.PART_BYTES`)."""
 SPEED_BYTES_MIN: Final = 256 << 10
@@ -243,11 +245,15 @@ class SnapshotWaits:
         self._raft = raft
         self._since: dict[NodeId, float] = {}
         self._helped: set[NodeId] = set()
+        self._slow_until: dict[NodeId, float] = {}
 
     def began(self, node: NodeId, now_s: float) -> None:
         if node not in self._helped:
             self._helped.add(node)
             self._since[node] = now_s
+
+    def found_slow(self, node: NodeId, now_s: float) -> None:
+        self._slow_until[node] = now_s + SLOW_SNAPSHOT_S
 
     def reached(self, node: NodeId, commit_index: int) -> None:
         """A member that is within the log now, and later needs a snapshot on the same connection, is too slow to help."""
@@ -265,7 +271,7 @@ class SnapshotWaits:
             follower = followers.get(node)
             if follower is None or follower.state is ProgressState.REPLICATE or now_s - since_s > SNAPSHOT_HELP_S:
                 del self._since[node]
-            elif _deserves_help(follower) and node not in unhelped():
+            elif _deserves_help(follower) and now_s >= self._slow_until.get(node, 0.0) and node not in unhelped():
                 return node
         return NO_NODE
 

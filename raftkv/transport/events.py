@@ -93,6 +93,13 @@ class PeerCondition:
 
 
 @immutable
+class SnapshotSlow:
+    """A peer takes its snapshot very slowly. This is repeated while it lasts."""
+
+    node: NodeId
+
+
+@immutable
 class DataRefused:
     """A peer refuses this node, because this node's data was lost or replaced."""
 
@@ -122,20 +129,8 @@ class TransportFailed:
     error: BaseException
 
 
-PeerEvent = PeerConnected | PeerProgress | RoundTripMeasured | PeerLost | PeerDead | PeerLoad | PeerCondition
-
-TransportEvent = (
-    Received
-    | SnapshotReceived
-    | PeerConnected
-    | PeerProgress
-    | RoundTripMeasured
-    | PeerLost
-    | PeerDead
-    | PeerLoad
-    | PeerCondition
-    | DataRefused
-    | TooOld
-    | Removed
-    | TransportFailed
+PeerEvent = (
+    PeerConnected | PeerProgress | RoundTripMeasured | PeerLost | PeerDead | PeerLoad | PeerCondition | SnapshotSlow
 )
+
+TransportEvent = Received | SnapshotReceived | PeerEvent | DataRefused | TooOld | Removed | TransportFailed

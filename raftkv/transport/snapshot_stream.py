@@ -40,6 +40,8 @@ CHUNK_TIMEOUT_S = 30.0
 """If the receiver takes no byte for this long, its disk is assumed to hang. TCP does not end such a connection, because
 the receiver's host still responds.
 """
+SLOW_BYTES_PER_S = 2_000_000
+SLOW_LOOK_S = 0.1
 RESULT_TIMEOUT_S = 60.0
 STORED_BYTES_PER_S = 10_000_000
 """Speed of the slowest supported disk. It extends the timeout for the result, because the receiver syncs and verifies
@@ -68,10 +70,12 @@ async def send_snapshot(
     result_timeout_s: float = RESULT_TIMEOUT_S,
     tls: ClientContext | None = None,
     dial_wait_s: float = DIAL_WAIT_S,
+    on_slow: Callable[[], None] = lambda: None,
 ) -> int:
     """Send a snapshot to a member. Returns the index up to which both logs then match.
 
     After the last chunk, the result may take `result_timeout_s`, plus a second per `STORED_BYTES_PER_S` bytes.
+    `on_slow` is called every `SLOW_LOOK_S` while data waits, and the member takes less than `SLOW_BYTES_PER_S`.
 
     Raises:
         PeerError: the peer refused the snapshot or stopped reading, or the stream broke.
@@ -82,6 +86,7 @@ async def send_snapshot(
     result_timeout_s += size_bytes / STORED_BYTES_PER_S
     header = peer_pb2.SnapshotChunk(hello=hello, message=wire.encode_message(message), disk_bytes=disk_bytes)
     stream = await dial(address, SNAPSHOT_PATH, tls=tls, wait_s=dial_wait_s)
+    _watch_speed(stream, on_slow)
     try:
         async with aclosing(_chunks_of(header, source)) as chunks:
             async for chunk in chunks:
@@ -100,6 +105,16 @@ async def send_snapshot(
     finally:
         stream.close()
     return result.match_index
+
+
+def _watch_speed(stream: PeerStream, on_slow: Callable[[], None], due_bytes: float = 0.0) -> None:
+    if stream.ended.done():
+        return
+    acked_bytes = tcp_info(stream.socket).acked_bytes
+    if 0 < acked_bytes < due_bytes:
+        on_slow()
+    due_bytes = min(stream.sent_bytes, acked_bytes + SLOW_BYTES_PER_S * SLOW_LOOK_S)
+    asyncio.get_running_loop().call_later(SLOW_LOOK_S, _watch_speed, stream, on_slow, due_bytes)
 
 
 def _sizes(source: SnapshotSource) -> tuple[int, int]:

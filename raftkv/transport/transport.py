@@ -28,7 +28,14 @@ from raftkv.raft.types import NodeId
 from raftkv.system.log_once import LogOnce
 from raftkv.transport.dialing import DIAL_WAIT_S, PEER
 from raftkv.transport.discovery import Discovery, Lead, forward_change
-from raftkv.transport.events import PeerCondition, PeerLoad, SnapshotReceived, TransportEvent, TransportFailed
+from raftkv.transport.events import (
+    PeerCondition,
+    PeerLoad,
+    SnapshotReceived,
+    SnapshotSlow,
+    TransportEvent,
+    TransportFailed,
+)
 from raftkv.transport.handshake import Handshake, Histories, PeerIdentities
 from raftkv.transport.link import PeerAddress, PeerLink, PeerTraffic
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
@@ -296,6 +303,7 @@ class PeerTransport:
                 source,
                 tls=self.client_context,
                 dial_wait_s=self._dial_wait_s,
+                on_slow=lambda: self._report(SnapshotSlow(link.node)),
             )
         except PeerError as error:
             link.try_other_address(is_verified=True)

@@ -213,3 +213,13 @@ def test_writes_wait_only_for_the_snapshot_of_a_returning_voter(commit_index: in
     waits.began(2, 0.0)
 
     assert waits.waiting(1.0) == helped
+
+
+def test_writes_do_not_wait_for_a_snapshot_on_a_narrow_link() -> None:
+    follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
+    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})))
+
+    waits.began(2, 0.0)
+    waits.found_slow(2, 1.0)
+
+    assert (waits.waiting(1.1), waits.waiting(2.0)) == (0, 2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import shutil
+import socket
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -644,3 +645,17 @@ async def test_an_unreadable_snapshot_file_is_reported(tmp_path: Path) -> None:
             await one.transport.send_snapshot(install(1), tmp_path)
 
         assert not two.snapshots
+
+
+async def test_a_snapshot_that_its_receiver_does_not_take_is_reported_as_slow(tmp_path: Path) -> None:
+    (path := tmp_path / "snapshot").write_bytes(bytes(1 << 20))
+    message = InstallSnapshot(sender=1, receiver=2, term=1, snapshot=SnapshotMeta(5, 1, Membership(frozenset({1, 2}))))
+    slow = asyncio.Event()
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        address = f"127.0.0.1:{listening.getsockname()[1]}"
+        sending = asyncio.create_task(send_snapshot(address, peer_pb2.Hello(), message, path, on_slow=slow.set))
+
+        await eventually(slow.is_set)
+
+    with pytest.raises(PeerError):
+        await sending
