@@ -108,7 +108,7 @@ class Claim:
         write_index_max: the same, but committed entries that are not applied yet count as writes.
         has_writes: whether the log has a write, committed or not. After a crash, a member might not know that its
             last entries are committed.
-        is_serving: whether the member knows a leader.
+        is_serving: whether the member knows a leader, and accepts the data of a quorum.
         voters: number of voters.
         can_yield: whether the member stops if members that it has removed outlast it. Release 0.4 does not.
     """

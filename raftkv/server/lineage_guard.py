@@ -220,12 +220,12 @@ class LineageGuard:
     def refused(self, peer: NodeId, why: str) -> bool:
         """If this run has had a leader, a quorum has accepted it, and the peer might have recorded a clone instead.
 
-        This member then stops only if the peer has a leader, too (`answered`). The cluster can then do without it.
+        This member then stops only if the peer has a leader, and a quorum without those that it refuses (`answered`).
         """
         if not self._node.leader_changes:
             return True
         self._refused_by[peer] = why
-        self._log_once(log, why, "a quorum has accepted this member; if that peer finds no leader, set its data aside")
+        self._log_once(log, why, "a quorum has accepted this member; raftkv doctor says what to do")
         return False
 
     def cloned(self, source: str) -> None:
@@ -302,6 +302,12 @@ class LineageGuard:
         else:
             self._log_once(log, text, "they exchange no data; raftkv doctor says what to do")
 
+    def _refuses_quorum(self) -> bool:
+        """Whether the cluster would lose its quorum if all members stopped whose data this one refuses."""
+        refused = {peer for peer, one in self._refusals.items() if not one.has_diverged}
+        membership = self._node.raft.membership
+        return bool(refused & membership.voters) and not has_quorum(membership, set(membership.members) - refused)
+
     def _own_urls(self) -> set[str]:
         return {url for one in self._node.members if self._node.raft.node_id == one.ID for url in one.peerURLs}
 
@@ -336,7 +342,7 @@ class LineageGuard:
             write_index_max=write_index if applied_index >= raft.commit_index else raft.commit_index,
             has_writes=bool(write_index) or base_index > applied_index or any(map(is_write, unapplied)),
             is_leader=raft.role is RoleName.LEADER,
-            is_serving=bool(raft.leader),
+            is_serving=bool(raft.leader) and not self._refuses_quorum(),
             voters=len(raft.membership.voters),
             can_yield=True,
         )

@@ -85,20 +85,35 @@ def test_removed_members_do_not_serve_again_while_the_forced_member_is_down():
     simulate(script)
 
 
+async def record_clones(confused, originals) -> None:
+    """Release 0.4 records a clone as a later run of its member."""
+    await confused.stop()
+    records = PeerRecords(confused.disk)
+    for host in originals:
+        mark = records.mark_of(host.node.raft.node_id)
+        records.record_identity(host.node.raft.node_id, replace(mark, incarnation=mark.incarnation + 1, run_id=1))
+    confused.start()
+    await asyncio.sleep(10)
+
+
+@pytest.mark.parametrize("layout", [Layout(5, 5), Layout(4, 3, voters=3)], ids=["a voter", "a spare"])
+def test_a_member_that_follows_the_leader_does_not_stop_all_other_followers(layout):
+    async def script(cluster):
+        leader = cluster.leader()
+        *others, confused = (host for host in cluster.hosts if host is not leader)
+        await record_clones(confused, others)
+        assert all(host.node for host in others)
+        await write(cluster, leader)
+
+    simulate(script, layout)
+
+
 @pytest.mark.parametrize("refused", [1, 2], ids=["the leader", "both others"])
 def test_a_member_that_has_recorded_clones_does_not_stop_the_majority(refused):
-    """A release before cluster version 9 records a clone as a later run of its member."""
-
     async def script(cluster):
         leader = cluster.leader()
         follower, confused = (host for host in cluster.hosts if host is not leader)
-        await confused.stop()
-        records = PeerRecords(confused.disk)
-        for host in (leader, follower)[:refused]:
-            mark = records.mark_of(host.node.raft.node_id)
-            records.record_identity(host.node.raft.node_id, replace(mark, incarnation=mark.incarnation + 1, run_id=1))
-        confused.start()
-        await asyncio.sleep(10)
+        await record_clones(confused, (leader, follower)[:refused])
         if refused == 1:
             await cluster.heal("a refusal")
         assert cluster.checks.rebuilds == (refused == 1)

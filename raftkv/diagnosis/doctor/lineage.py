@@ -10,6 +10,7 @@ from shlex import quote
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.pb.report_pb2 import NodeReport, Refusal
+from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
 
 
@@ -19,6 +20,9 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
         if refusal.has_diverged:
             what = f"{report.name} and {name} have different histories: {refusal.reason}"
             why = "they exchange no data, and each of them might have writes that the other one lacks"
+        elif _is_overruled(cluster, report):
+            what = f"{report.name} refuses the data of {name}, which a quorum accepts: {refusal.reason}"
+            why = f"{report.name} has probably recorded a clone of {name}, so they do not connect"
         else:
             what = f"{report.name} refuses the data of {name}: {refusal.reason}"
             why = f"{name} might have lost votes and writes, so it does not vote"
@@ -39,7 +43,11 @@ def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
     It takes precedence over the usual advice to replace a missing member, because that member could have writes that
     all others lack.
     """
-    mends = [_mend(cluster, *found) for found in _refusals(cluster) if node in (None, found[1].member)]
+    mends = [
+        _mend(cluster, report, refusal)
+        for report, refusal in _refusals(cluster)
+        if node in (None, report.header.member_id if _is_overruled(cluster, report) else refusal.member)
+    ]
     mends += [_held_mend(report) for report in _held(cluster) if node in (None, report.header.member_id)]
     return next(iter(mends), "")
 
@@ -56,6 +64,13 @@ def _refusals(cluster: Cluster) -> list[tuple[NodeReport, Refusal]]:
     return list(found.values())
 
 
+def _is_overruled(cluster: Cluster, report: NodeReport) -> bool:
+    """Whether the cluster has a quorum only with members whose data this one refuses."""
+    accepted = set(cluster.membership.members) - {one.member for one in report.refusals if not one.has_diverged}
+    is_follower = report.header.member_id != cluster.leader
+    return is_follower and cluster.has_quorum and not has_quorum(cluster.membership, accepted)
+
+
 def _held(cluster: Cluster) -> list[NodeReport]:
     return [report for report in cluster.reports if report.held]
 
@@ -67,6 +82,11 @@ def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
             f"first check that the volumes of all members are mounted. Then stop {name}, and look at its data: raftkv data status --data-dir DIR; to continue with the data of {other}: "
             f"raftkv data set-aside --data-dir DIR, and start {name}; to continue with the data of {name}: stop all "
             f"members, and start {name} with --force-new-cluster"
+        )
+    if _is_overruled(cluster, report):
+        return (
+            f"stop all clones, and restart no other member. Stop {other}, run raftkv data set-aside --data-dir DIR there, "
+            "and start it: it copies the data from the others"
         )
     if cluster.has_quorum:
         return f"start {name} again if it is down: it copies the data from the others, or its log says why it cannot"

@@ -366,6 +366,17 @@ def test_doctor_does_not_advise_to_continue_alone_beside_a_refused_member() -> N
     assert "compare them with raftkv data status" in found["quorum"]
 
 
+def test_doctor_advises_to_rebuild_a_member_that_refuses_the_working_majority() -> None:
+    reports = healthy()
+    reports["n3"].leader = 0
+    for member in (1, 2):
+        reports["n3"].refusals.add(member=member, reason="an older copy")
+
+    (mend,) = {one.mend for one in examine(cluster_of(reports)) if one.check == "lineage"}
+
+    assert "Stop n3, run raftkv data set-aside" in mend
+
+
 def test_the_99th_percentile_of_latencies_is_computed_from_histograms() -> None:
     assert quantile_s([99, 0, 0, 0, 0, 0, 0, 0, 0, 1], 0.99) == 0.0
     assert quantile_s([98, 0, 0, 0, 0, 0, 0, 0, 0, 2], 0.99) == 0.256
