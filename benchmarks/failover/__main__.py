@@ -16,7 +16,7 @@ import statistics
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -31,6 +31,7 @@ from benchmarks.failover.gated_cluster import System
 from benchmarks.harness import measure, plots
 from benchmarks.harness.runner import Result, against_option, benchmark, option
 from benchmarks.harness.systems import note
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.drill.measuring import longest_outage
 from raftkv.lab.drill.writer import Writer
 
@@ -71,9 +72,9 @@ class Round:
     resumed: bool
 
 
-async def play(system: System, load: str, name: str, number: int) -> Round:
+async def play(system: System, load: str, name: str, number: int, *, is_brief: bool) -> Round:
     """Wait until all nodes have applied the same entries, then inject one fault and measure its effects."""
-    fault = FAULTS[name]
+    fault = replace(FAULTS[name], hold_s=max(1.0, FAULTS[name].hold_s / 2)) if is_brief else FAULTS[name]
     leader = await asyncio.to_thread(system.wait_until_quiet)
     prefix = f"failover/{name}/{number}/".encode()
     client = EtcdClient(system.endpoints(first=leader))
@@ -87,7 +88,7 @@ async def play(system: System, load: str, name: str, number: int) -> Round:
         term = await asyncio.to_thread(system.term)
         began, healed, resumed, at_heal = await _break_and_heal(system, fault, leader, writer)
         await asyncio.to_thread(system.wait_until_quiet)
-        await asyncio.sleep(SETTLE_S)
+        await asyncio.sleep(0 if is_brief else SETTLE_S)
         ended = time.monotonic()
         at_end = await asyncio.to_thread(_leader_and_term, system)
     finally:
@@ -151,7 +152,9 @@ async def _warmed_up(writer: Writer) -> None:
             await asyncio.sleep(POLL_S)
 
 
-def measure_all(systems: Sequence[System], loads: Sequence[str], faults: Sequence[str], rounds: int) -> list[Round]:
+def measure_all(
+    systems: Sequence[System], loads: Sequence[str], faults: Sequence[str], rounds: int, *, is_brief: bool
+) -> list[Round]:
     """Inject every fault `rounds` times into each system in turn, so that other work on this host affects both."""
     results: list[Round] = []
     for load in loads:
@@ -161,7 +164,7 @@ def measure_all(systems: Sequence[System], loads: Sequence[str], faults: Sequenc
                 for system in systems:
                     beside = _load(system, rates[system.name])
                     try:
-                        results.append(uvloop.run(play(system, load, name, number)))
+                        results.append(uvloop.run(play(system, load, name, number, is_brief=is_brief)))
                     finally:
                         if beside is not None:
                             beside.stop()
@@ -266,9 +269,7 @@ def possible(faults: Sequence[str]) -> list[str]:
     type=click.Choice(list(FAULTS)),
     help="Fault to inject; you can repeat this flag.  [default: all faults]",
 )
-@option(
-    "--rounds", type=click.IntRange(1), default=5, help="Number of rounds of each fault; use 20 for published figures."
-)
+@option("--rounds", type=click.IntRange(1), default=5, help="Number of rounds of each fault.")
 @option(
     "--load",
     "loads",
@@ -284,6 +285,15 @@ def possible(faults: Sequence[str]) -> list[str]:
     "Only far-voter has several rounds. Needs root.",
 )
 @option("--at", "role", type=click.Choice(minority.ROLES), help="The member with the lasting fault.  [default: both]")
+@option(
+    "--seconds",
+    type=FiniteRange(minority.GRACE_S, min_open=True),
+    default=minority.FAULT_S,
+    help="Duration of a lasting fault. A shorter one can end before a lease would expire.",
+)
+@option(
+    "--brief", "is_brief", is_flag=True, help="Heal a fault sooner once writes succeed, and watch the healing briefly."
+)
 def main(
     systems: list[str],
     faults: tuple[str, ...],
@@ -291,6 +301,8 @@ def main(
     loads: tuple[str, ...],
     lasting: tuple[str, ...],
     role: str | None,
+    seconds: float,
+    is_brief: bool,
 ) -> Result:
     """Measure the longest time without an acknowledged write, for each fault of the leader.
 
@@ -305,8 +317,8 @@ def main(
     if lasting:
         if not (names := possible(minority.NAMES if "all" in lasting else lasting)):
             raise click.ClickException("this host can inject none of these faults")
-        rows = minority.measure_all(systems, names, [role] if role else minority.ROLES, rounds)
-        return Result({"lasting": rows}, minority.table(rows))
+        rows = minority.measure_all(systems, names, [role] if role else minority.ROLES, rounds, seconds)
+        return Result({"lasting": rows}, minority.table(rows), is_good=not any("failure" in row for row in rows))
     names = possible(faults or list(FAULTS))
     found: list[Round] = []
     setups: dict[tuple[bool, float], list[str]] = {}
@@ -318,10 +330,12 @@ def main(
             for name in systems:
                 note(f"{name}: starting 3 nodes{', each with a disk of its own' if own_disks else ''}")
                 started.append(stack.enter_context(System(name, own_disks=own_disks, round_trip_s=round_trip_s)))
-            found += measure_all(started, loads or ("idle", "half"), these, rounds)
+            found += measure_all(started, loads or ("idle", "half"), these, rounds, is_brief=is_brief)
     rows, played = summary(found), [asdict(round_) for round_ in found]
     chart = partial(plots.outages, played, {name: fault.title for name, fault in FAULTS.items()})
-    return Result({"summary": rows, "rounds": played}, table(rows), chart=chart)
+    return Result(
+        {"summary": rows, "rounds": played}, table(rows), is_good=not any(row["lost"] for row in rows), chart=chart
+    )
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 """Measure how much a lasting fault of one member harms the others, for `benchmarks.failover`. Needs root.
 
 Each round has a new cluster in network namespaces. Its clients need a namespace, too, so a round runs in a process of
-its own: this module, which gets the round as JSON, and prints its figures as JSON.
+its own: this module, which gets the round as JSON, and prints its figures as JSON. To save time, the clusters of one
+fault start together. Each is idle until its turn, which a line on standard input begins.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 from dataclasses import astuple
 from itertools import product
 from pathlib import Path
@@ -44,10 +45,11 @@ FAR_VOTER = "far-voter"
 NAMES = (*LASTING_FAULTS, FAR_VOTER)
 ROLES = ("follower", "leader")
 WARM_S = 0.5
-BEFORE_S = 2.0
+BEFORE_S = 1.5
 GRACE_S = 2.0
 LEASE_TTL_S = 10
-FAULT_S = LEASE_TTL_S + 2.0
+FAULT_S = 10.0
+"""The last renewal is `WARM_S + BEFORE_S` before the fault, so a lease without another one ends during the fault."""
 LEASES = 12
 ADAPT_S = 5.0
 """Time for the members to measure a new round trip."""
@@ -62,20 +64,28 @@ def lacks(name: str) -> str | None:
     return lacks_program("ip", "etcdctl")() or (None if name == FAR_VOTER else LASTING_FAULTS[name].lacks())
 
 
-def measure_all(systems: Sequence[str], names: Sequence[str], roles: Sequence[str], rounds: int) -> list[Row]:
-    """Inject each fault once for each role and system. `rounds` is the number of failovers beside a far voter."""
-    rates = {system: _in_new_cluster(system, 3, _full_rate) / 4 for system in systems}
+def measure_all(
+    systems: Sequence[str], names: Sequence[str], roles: Sequence[str], rounds: int, fault_s: float
+) -> list[Row]:
+    """Inject each fault once for each role and system. `rounds` is the number of failovers beside a far voter.
+
+    A round that could not be completed has a `failure` in place of its figures.
+    """
+    full = _in_turn(_full_rate, 3, [({"system": system}, []) for system in systems])
+    if any("failure" in row for row in full):
+        raise RuntimeError("the full rate could not be measured")
+    rates = {row["system"]: row["rate"] / 4 for row in full}
     rows = []
-    for name, role, system in product(names, roles, systems):
-        if name != FAR_VOTER and system in LASTING_FAULTS[name].systems:
-            found = _in_new_cluster(system, 3, _lasting_fault, name, role, rates[system])
-            rows.append({"fault": name, "at": role, "system": system} | found)
-            note(fields(rows[-1]))
-    for system in systems if FAR_VOTER in names else ():
-        rows.append(
-            {"fault": FAR_VOTER, "system": system} | _in_new_cluster(system, 5, _far_voter, rounds, rates[system])
-        )
-        note(fields(rows[-1]))
+    for name in names:
+        if name == FAR_VOTER:
+            rows += _in_turn(_far_voter, 5, [({"fault": name, "system": one}, [rounds, rates[one]]) for one in systems])
+            continue
+        cases = [
+            ({"fault": name, "at": role, "system": system}, [name, role, rates[system], fault_s])
+            for role, system in product(roles[:1] if name == "healthy" else roles, systems)
+            if system in LASTING_FAULTS[name].systems
+        ]
+        rows += _in_turn(_lasting_fault, 3, cases)
     return rows
 
 
@@ -94,6 +104,9 @@ def table(rows: Sequence[Row]) -> list[str]:
         )
     ]
     for row in rows:
+        if "failure" in row:
+            lines.append(fields(row))
+            continue
         if row["fault"] == FAR_VOTER:
             medians = {case: round(statistics.median(times)) for case, times in row["outages_ms"].items()}
             lines.append(f"{row['system']}, median failover in ms, with a fifth voter near or far: {fields(medians)}")
@@ -103,20 +116,37 @@ def table(rows: Sequence[Row]) -> list[str]:
     return lines
 
 
-def _in_new_cluster(system: str, members: int, play: Callable[..., Any], *arguments: Any) -> Any:
-    """Return the result of `play(cluster, stack, *arguments)`, which runs on a host next to the members."""
+def _in_turn(play: Callable[..., Any], members: int, cases: Sequence[tuple[Row, list[Any]]]) -> list[Row]:
+    """Complete the row of each case with `play(cluster, stack, *arguments)`, on a new cluster of the row's system."""
+    rows = []
+    with ExitStack() as stack:
+        players = [stack.enter_context(_player(row["system"], members, play, arguments)) for row, arguments in cases]
+        for player in players:
+            assert player.stdout is not None
+            player.stdout.readline()
+        for (row, _), player in zip(cases, players, strict=True):
+            output, _ = player.communicate(b"\n")
+            found = {"failure": f"exit status {player.returncode}"} if player.returncode else json.loads(output)
+            rows.append(row | found)
+            note(fields(rows[-1]))
+    return rows
+
+
+@contextmanager
+def _player(
+    system: str, members: int, play: Callable[..., Any], arguments: list[Any]
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Start the process of a round, on a host next to its members."""
     with hosts(members + 2) as (*others, clients), tempfile.TemporaryDirectory(dir=scratch_directory()) as path:
         order = json.dumps([system, [astuple(host) for host in others], path, play.__name__, arguments])
-        with subprocess.Popen(
-            clients.command(sys.executable, "-m", __name__, order), stdout=subprocess.PIPE
-        ) as process:
+        command = clients.command(sys.executable, "-m", __name__, order)
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
+            assert process.stdin is not None
             try:
-                output, _ = process.communicate()
+                yield process
             finally:
+                process.stdin.close()
                 process.wait()  # After Ctrl-C, it stops its nodes first.
-        if process.returncode:
-            raise RuntimeError(f"the round {arguments} of {system} has failed")
-        return json.loads(output)
 
 
 # The rest runs on the clients' host.
@@ -127,10 +157,17 @@ def _start(cluster: Cluster) -> None:
         raise TimeoutError(f"the cluster does not start: {cluster.sick.data.with_suffix('.log').read_text()[-2000:]}")
 
 
-async def _full_rate(cluster: Cluster, _stack: ExitStack) -> float:
+def _wait_for_turn(cluster: Cluster) -> None:
     _start(cluster)
+    print("ready", flush=True)
+    if not sys.stdin.readline():
+        raise SystemExit("the round is cancelled")
+
+
+async def _full_rate(cluster: Cluster, _stack: ExitStack) -> Row:
+    _wait_for_turn(cluster)
     cluster.elect(cluster.members[0])
-    return full_rate(cluster.endpoints(0))
+    return {"rate": full_rate(cluster.endpoints(0), seconds=3.0)}
 
 
 @asynccontextmanager
@@ -165,16 +202,16 @@ def _hold_lease(cluster: Cluster, stack: ExitStack, number: int) -> tuple[int, s
     """Let etcdctl renew a new lease. It exits when it gives the lease up."""
     lease_id = cluster.members[0].call(paths.LEASE_GRANT, TTL=LEASE_TTL_S).ID
     command = ["etcdctl", "--endpoints", ",".join(cluster.endpoints(number)), "lease", "keep-alive", f"{lease_id:x}"]
-    holder = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+    holder = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL))
     stack.callback(holder.kill)
     return lease_id, holder
 
 
-async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: str, rate: float) -> Row:
+async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: str, rate: float, fault_s: float) -> Row:
     fault, healthy = LASTING_FAULTS[name], cluster.members[0]
     if fault.own_disk:
         stack.enter_context(disks_at([cluster.sick.data], cluster.sick.data.with_name("images"), size=DISK_BYTES))
-    _start(cluster)
+    _wait_for_turn(cluster)
     cluster.elect(cluster.sick if role == "leader" else healthy)
     holders = dict(_hold_lease(cluster, stack, number) for number in range(LEASES))
     for number in range(LEASES):
@@ -182,12 +219,14 @@ async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: st
             paths.LEASE_GRANT, TTL=3600, countsStops=True
         )  # As for `put(ttl=)`. etcd ignores the flag.
         healthy.call(paths.PUT, key=b"ttl/%d" % number, lease=lease.ID)
+    if not all(holder.stdout and holder.stdout.readline() for holder in holders.values()):
+        raise RuntimeError("etcdctl has not renewed its lease before the fault")
     with ExitStack() as injected:
         async with _writing(cluster, rate) as writer:
             before = await _rate(writer, BEFORE_S)
             await asyncio.to_thread(injected.enter_context, fault.make(cluster))
             await asyncio.sleep(GRACE_S)
-            during = await _rate(writer, FAULT_S - GRACE_S)
+            during = await _rate(writer, fault_s - GRACE_S)
     has_healed = cluster.heals()
     alive = {lease.ID for lease in healthy.call(paths.LEASE_LEASES).leases}
     return {
@@ -201,7 +240,7 @@ async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: st
 
 
 async def _far_voter(cluster: Cluster, stack: ExitStack, rounds: int, rate: float) -> Row:
-    _start(cluster)
+    _wait_for_turn(cluster)
     outages_ms = {}
     for place in ("near", "far"):
         if place == "far":
@@ -221,7 +260,7 @@ async def _failover_ms(cluster: Cluster, number: signal.Signals, rate: float) ->
         leader.send(number)
         await asyncio.to_thread(wait_for, lambda: writer.acknowledged_since(began) > 3 * LOAD_CALLERS, "writes")
         outage = longest_outage(writer.acknowledged_at, since=began, until=time.monotonic())
-    leader.kill()
+    leader.send(signal.SIGCONT)
     _start(cluster)
     return round(1000 * outage.seconds)
 
