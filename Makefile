@@ -7,7 +7,7 @@ STAMP := $(VENV)/.installed
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-all hunt coverage sim mutants check format bench nemesis year proto lock docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-all hunt coverage sim mutants check format bench figures nemesis year proto lock docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -68,6 +68,9 @@ format: $(STAMP) ## Format the code
 BENCH ?= throughput $(if $(shell command -v etcd),--against etcd)
 bench: $(STAMP) ## Measure puts per second of 1,000 callers, also on etcd if it is installed; BENCH="growth --keys 10000,100000" runs another benchmark
 	$(BIN)/python -m benchmarks.$(BENCH) $(ARGS)
+
+figures: compiled ## Measure the figures of the manual and write them into it, in 24 minutes (needs root, etcd); ARGS=--help
+	@$(BIN)/python -m benchmarks.figures $(ARGS)
 
 nemesis: $(STAMP) ## Break three real nodes at random and check the histories of clients: ROUNDS=20 SEED=1
 	$(BIN)/python -m tests.nemesis --rounds $(or $(ROUNDS),20) --seed $(or $(SEED),1) $(ARGS)

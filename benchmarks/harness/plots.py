@@ -60,7 +60,9 @@ def outages(rounds: Sequence[Mapping[str, Any]], titles: Mapping[str, str], path
     figure, (axis,) = panels(1, height=1.0 + height * INCHES_A_ROW)
     y, ticks = 0.0, []
     for load, fault in groups:
-        ticks.append((y + (len(systems) - 1) / 2 * ROW, f"{titles[fault]} ({load})"))
+        ticks.append(
+            (y + (len(systems) - 1) / 2 * ROW, titles[fault] + ("" if load == "idle" else f", at {load} load"))
+        )
         for system in systems:
             found = [r["outage_ms"] for r in rounds if (r["system"], r["load"], r["fault"]) == (system, load, fault)]
             shown = [min(HIGH_MS, max(LOW_MS, ms)) for ms in found]
@@ -77,7 +79,7 @@ def outages(rounds: Sequence[Mapping[str, Any]], titles: Mapping[str, str], path
     axis.margins(y=0.01)
     axis.invert_yaxis()
     axis.set_title("Longest time without an acknowledged write, by fault on the leader", loc="left")
-    axis.legend(frameon=False, loc="lower right")
+    axis.legend(frameon=False, loc="upper left", bbox_to_anchor=(1.0, 1.0))
     return save(figure, path)
 
 

@@ -47,8 +47,7 @@ def benchmark(name: str) -> Callable[[Callable[..., Result]], click.Command]:
         @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
         @functools.wraps(run)
         def command(as_json: bool, **options: Any) -> None:
-            versions = _versions([*options.get("systems", ()), options.get("system", "raftkv")])
-            setting = {"machine": measure.machine(), "versions": versions}
+            setting = setting_of([*options.get("systems", ()), options.get("system", "raftkv")])
             result = run(**options)
             text = json.dumps({"command": sys.argv[1:]} | setting | result.figures, indent=1, default=asdict)
             RESULTS.mkdir(exist_ok=True)
@@ -71,8 +70,13 @@ def fields(values: dict[str, Any]) -> str:
     return "  ".join(f"{name} {value}" for name, value in values.items())
 
 
+def setting_of(systems: Sequence[str]) -> dict[str, dict[str, Any]]:
+    """Describe the host and the versions of these systems."""
+    return {"machine": measure.machine(), "versions": _versions(systems)}
+
+
 def _versions(systems: Sequence[str]) -> dict[str, str]:
-    found = {"raftkv": f"{__version__} {_commit()}".strip()}
+    found = {"raftkv": __version__}
     if "etcd" in systems:
         if (program := shutil.which("etcd")) is None:
             raise click.ClickException("no etcd on the PATH (Debian: apt install etcd-server)")
@@ -80,15 +84,6 @@ def _versions(systems: Sequence[str]) -> dict[str, str]:
         found["etcd"] = answer.stdout.splitlines()[0].removeprefix("etcd Version: ")
         note(f"using etcd {found['etcd']} from {program}, the first on the PATH")
     return found
-
-
-def _commit() -> str:
-    """Return the current git commit, or an empty string outside of a repository."""
-    if shutil.which("git") is None:
-        return ""
-    where = str(Path(__file__).parent)
-    answer = subprocess.run(["git", "-C", where, "describe", "--always", "--dirty"], capture_output=True, text=True)
-    return answer.stdout.strip()
 
 
 # Options

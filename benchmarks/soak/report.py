@@ -131,11 +131,11 @@ def draw(runs: Sequence[Run], titles: Mapping[str, str], path: Path) -> None:
         samples = {system: found[len(found) // 2]["samples"] for system, found in by_system.items() if found}
         if samples:
             place = path.with_stem(f"{path.stem}-{operation}") if number else path
-            _draw_clients(samples, title, place)
+            draw_clients(samples, title, place)
             _draw_nodes(samples, place.with_stem(f"{place.stem}-nodes"))
 
 
-def _draw_clients(samples: Mapping[str, Sequence[dict[str, Any]]], title: str, path: Path) -> None:
+def draw_clients(samples: Mapping[str, Sequence[dict[str, Any]]], title: str, path: Path) -> None:
     figure, (rate, latency) = panels(2, width=8.0, height=2.3)
     rates, latencies = [], []
     for system, found in samples.items():

@@ -200,7 +200,7 @@ def summary(rounds: Sequence[Round], lost: int) -> dict[str, Any]:
 
 
 @benchmark("tie_breaker")
-@option("--rounds", type=click.IntRange(2), default=10, help="Number of rounds; use 100 for published figures.")
+@option("--rounds", type=click.IntRange(2), default=10, help="Number of rounds.")
 @option(
     "--record-delay-ms",
     type=FiniteRange(0),

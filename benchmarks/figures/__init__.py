@@ -1,0 +1,6 @@
+"""Measure the figures of the manual, and write them into its pages: `make figures`.
+
+    parts.py  runs benchmarks ──► a JSON file for each ──► tables.py  makes Markdown and charts ──► pages.py
+
+A page marks the place of a table with the lines `<!-- figures: NAME -->` and `<!-- end -->`.
+"""

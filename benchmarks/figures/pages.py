@@ -1,0 +1,93 @@
+"""Put the tables and charts between the markers of the manual, each with its commands, commit and host."""
+
+from __future__ import annotations
+
+import json
+import re
+import textwrap
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from benchmarks.figures import tables
+from benchmarks.figures.parts import PARTS
+from benchmarks.figures.tables import Json
+
+PAGES: Final = ("README.md", "docs/benchmarks.md")
+MARKED: Final = re.compile(r"^<!-- figures: (\S+) -->\n.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
+
+
+@dataclass(frozen=True)
+class Block:
+    """The text between two markers.
+
+    Attributes:
+        rows: makes the table, beginning with its heading, from the results of those `parts` that have one.
+        draw: writes a chart of the same results, and returns its description.
+    """
+
+    parts: tuple[str, ...]
+    rows: Callable[[Json], tables.Rows]
+    draw: Callable[[Json, Path], str] | None = None
+    shows_commands: bool = True
+
+
+BLOCKS: Final = {
+    "summary": Block(("outages", "lasting", "steady", "sustained"), tables.summary, shows_commands=False),
+    "outages": Block(("outages", "other-outages", "loaded-outages"), tables.outages, tables.draw_outages),
+    "lasting": Block(("lasting",), tables.lasting),
+    "far-voter": Block(("lasting",), tables.far_voter, shows_commands=False),
+    "steady": Block(("steady",), tables.steady),
+    "workers": Block(("workers",), tables.workers),
+    "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),
+    "sustained": Block(("sustained",), tables.sustained, tables.draw_sustained),
+    "throughput": Block(("throughput",), tables.throughput),
+    "calls": Block(("calls",), tables.calls),
+    "keys": Block(("keys",), tables.keys),
+    "jobs": Block(("jobs",), tables.jobs),
+    "fires": Block(("fires",), tables.fires),
+}
+
+
+def saved_results(directory: Path) -> Json:
+    return {name: json.loads(path.read_text()) for name in PARTS if (path := directory / f"{name}.json").exists()}
+
+
+def write(results: Json, source: Path, target: Path) -> list[Path]:
+    """Write the pages below `source` to `target`, with new tables. A table without any result stays as it is."""
+    (target / "docs").mkdir(exist_ok=True)
+
+    def replace(marked: re.Match[str]) -> str:
+        name = marked[1]
+        if not (own := {part: results[part] for part in BLOCKS[name].parts if part in results}):
+            return marked[0]
+        return "\n\n".join([f"<!-- figures: {name} -->", *_paragraphs(name, own, target / "docs"), "<!-- end -->"])
+
+    for page in PAGES:
+        (target / page).write_text(MARKED.sub(replace, (source / page).read_text()))
+    return [target / page for page in PAGES]
+
+
+def _paragraphs(name: str, results: Json, charts: Path) -> Iterator[str]:
+    block = BLOCKS[name]
+    heading, *rows = block.rows(results)
+    first, *others = (f"| {' | '.join(map(tables.cell, row))} |" for row in (heading, *rows))
+    yield "\n".join([first, "|---|" + "---:|" * (len(heading) - 1), *others])
+    if block.draw is not None:
+        yield f"![{block.draw(results, charts / f'{name}.svg')}]({name}.svg)"
+    notes = list(dict.fromkeys(map(_setting, results.values())))
+    notes += [f"The part `{part}` was not measured." for part in block.parts if part not in results]
+    notes += [f"The part `{part}` failed a check." for part, result in results.items() if result["status"]]
+    yield f"<sub>{' '.join(notes)}</sub>"
+    if block.shows_commands:
+        commands = (textwrap.wrap(result["command"], 110, break_on_hyphens=False) for result in results.values())
+        yield "\n".join(["```sh", *(" \\\n    ".join(lines) for lines in commands), "```"])
+
+
+def _setting(result: Json) -> str:
+    host, versions = result["machine"], result["versions"]
+    build = re.sub(r"\.post\d+\+g", " at ", versions["raftkv"])
+    etcd = f", etcd {versions['etcd']}" if "--against=etcd" in result["command"] else ""
+    processor = re.sub(r"\((R|TM)\)| Processor| CPU| @", "", host["cpu"])
+    return f"raftkv {build}{etcd}, Python {host['python']}; {host['cores']} cores, {processor}."
