@@ -13,7 +13,7 @@ term. The *lineage* of a log lists its terms with their marks, and is kept when 
 Members exchange a `Claim`, which describes their log. `conflict` decides whether two members may exchange entries, and
 `contains_writes` decides whether a member may replace its data by that of another member.
 
-Earlier releases write no marks and keep no lineage. A part of a lineage can therefore be unknown. An unknown part is
+Releases before 0.4 write no marks and keep no lineage, so a part of a lineage can be unknown. An unknown part is
 neither a conflict nor a proof.
 """
 

@@ -57,7 +57,7 @@ class Histories(Protocol):
         """Return why a claim shows another history; otherwise an empty string."""
 
     def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
-        """Report that a connected peer has this member's history. A peer of an earlier release has no claim."""
+        """Report that a connected peer has this member's history. Releases before 0.4 send no claim."""
 
     def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
         """Report that a verified peer with this member's history has answered a request, but is not connected."""

@@ -193,7 +193,7 @@ class PeerTransport:
         self._streams.announce(list(self._links.values()))
 
     def send_load(self, load: PeerLoad) -> None:
-        """Send this member's load to all connected peers, ahead of queued messages. Earlier releases ignore it."""
+        """Send this member's load to all connected peers, ahead of queued messages. Releases before 0.4 ignore it."""
         backlog_ms, strain_percent, applying_ms = (
             min(round(value), 2**32 - 1) for value in (1000 * load.backlog_s, 100 * load.strain, 1000 * load.applying_s)
         )

@@ -415,7 +415,7 @@ def _put_in_txn(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> r
     version.
 
     `validate` rejects a txn that deletes a key and then puts it with its previous value or lease, but logs written by
-    earlier releases can contain such a txn. For that put, every member stores an empty value or no lease.
+    releases before 0.3 can contain such a txn. For that put, every member stores an empty value or no lease.
     """
     response = None
     if (request.ignore_value or request.ignore_lease) and store.latest(request.key) is None:
