@@ -282,7 +282,7 @@ class ServerConfig:
 
     @property
     def cluster_id_of_urls(self) -> int:
-        """The cluster ID computed from the peer URLs and the token alone. Earlier releases use this ID even if the URLs
+        """The cluster ID computed from the peer URLs and the token alone. Releases before 0.4 use it even if the URLs
         contain wildcards.
         """
         return cluster_id([member_id(urls, self.initial_cluster_token) for urls in self.members_by_name.values()])

@@ -33,7 +33,7 @@ LEASES: Final = Kind(
 def grant(lease_id: int, ttl: int, *, counts_stops: bool = False) -> Operation[int]:
     """Grant a lease. The result is the lease's TTL in seconds, which might be longer than requested.
 
-    With `counts_stops`, the TTL also runs while the store is stopped. etcd and earlier releases ignore this.
+    With `counts_stops`, the TTL also runs while the store is stopped. etcd and releases before 0.4 ignore this.
     """
     request = rpc_pb2.LeaseGrantRequest(ID=lease_id, TTL=ttl, countsStops=counts_stops)
     return Operation(GRANT, request.SerializeToString(), lambda response: int(response.TTL))

@@ -147,7 +147,7 @@ class StateMachine:
             if records.load(machine._store) is None:
                 if create is None:
                     raise DataDirError(f"{path} holds no state")
-                _write_first(machine._store, create)  # An earlier version has left an unfinished data file.
+                _write_first(machine._store, create)  # A release before 0.3 has left an unfinished data file.
             machine._load()
         except BaseException:
             machine._store.close()
