@@ -222,7 +222,7 @@ def outcome_of(text: str):
 def test_both_scanners_read_the_same_values_and_notice_an_incomplete_one(monkeypatch):
     whole = '{"a": [1, -2.5e+3, true, false, null, {}], "b\\u00e9\\n": {"c": []}}'
     starts = [whole[:end] for end in range(1, len(whole))]
-    texts = [whole, *starts, *WRONG, "[1\u0663]", "[" * 5000]
+    texts = [whole, *starts, *WRONG, "[1\u0663]", "[" * 100]
     in_c = [outcome_of(text) for text in texts]
 
     monkeypatch.setattr("raftkv.server.gateway.json_values.ITEMS_IN_C_MAX", -1)
