@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from raftkv.errors import RequestError
 from raftkv.node import Node
+from raftkv.server.background.versions import ClusterVersion
 from raftkv.state.machine.promised_votes import has_promised_vote
 
 ANSWER_S = 5.0
@@ -17,10 +18,11 @@ ANNOUNCE_LOOK_S = 0.01
 READ_AGAIN_S = 0.1
 
 
-async def wait_until_ready(node: Node, publishing: asyncio.Future[None]) -> None:
+async def wait_until_ready(node: Node, publishing: asyncio.Future[None], versions: ClusterVersion) -> None:
     """Wait until the member is ready, or has stopped. `publishing` writes its URLs to the member table."""
     own = node.raft.node_id
     awaits_vote = not await voters_kept(node) and has_promised_vote(own)
+    await versions.wait_for_first_raise()  # Until then, a new cluster refuses long keys.
     now = asyncio.get_running_loop().time
     end = now() + ANNOUNCE_S
     while not node.stopped.done() and now() < end:

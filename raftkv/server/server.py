@@ -247,7 +247,7 @@ class Server:
         self._opened.push_async_callback(self._transport.close)
         self.node.lease_clock.peer_clocks_ms = self._transport.wall_clocks_ms
         profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
-        versions = ClusterVersion(
+        versions = self._versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,
             peers=lambda: dict.fromkeys(self.members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
@@ -380,7 +380,7 @@ class Server:
 
     async def wait_until_ready(self) -> None:
         """See `raftkv.server.readiness`."""
-        await wait_until_ready(self.node, self._publishing)
+        await wait_until_ready(self.node, self._publishing, self._versions)
 
     async def wait(self) -> None:
         """Wait until the node stops. Raises the error that stopped the node."""

@@ -15,7 +15,7 @@ from tests.server.beside_etcd import Beside
 from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Api, Failed
 from tests.server.leasing import revoke_all
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import READY, Servers, Serving, servers_in
 from tests.support import wait_for
 
 
@@ -29,7 +29,9 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
 def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
     """A cluster of one node for all tests of a file. No test stops it."""
     with servers_in(tmp_path_factory.mktemp("alone")) as servers:
-        yield servers.start().ready()
+        serving = servers.start()
+        serving.wait_for(READY)
+        yield serving
 
 
 @pytest.fixture(scope="module")

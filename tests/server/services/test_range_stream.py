@@ -115,7 +115,7 @@ async def test_the_header_is_in_the_last_message_wherever_a_step_ends(
 def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: Serving) -> None:
     with closing(Api(alone.endpoint)) as api:
         for number in range(5):
-            api.put(b"huge/%d" % number + bytes(1_400_000), b"")
+            assert isinstance(api.put(b"huge/%d" % number + bytes(1_400_000), b""), rpc.PutResponse)
         request = rpc.RangeRequest(key=b"huge/", range_end=b"huge0", keys_only=True)
 
         sizes = [len(raw) for raw in api.channel.unary_stream(paths.RANGE_STREAM)(request.SerializeToString())]
