@@ -36,6 +36,7 @@ class Lags:
         self._raft = raft
         self._now_s = now_s
         self._commits = [(raft.commit_index, now_s)]
+        self._term, self._index_before_term = raft.term, raft.commit_index
         self._peers_applying_s: dict[NodeId, float] = {}
         self.round_trips_s: dict[NodeId, float] = {}
         self.applying_s = 0.0
@@ -43,6 +44,8 @@ class Lags:
     def tick(self, now_s: float, *, backlog_s: float) -> None:
         """`backlog_s` is the pacer's estimate. It shows a long wait early, when many entries arrive at once."""
         self._now_s, commits = now_s, self._commits
+        if self._raft.term != self._term:
+            self._term, self._index_before_term = self._raft.term, commits[-1][0]
         if self._raft.commit_index > commits[-1][0] and now_s - commits[-1][1] >= STEP_S:
             commits.append((self._raft.commit_index, now_s))
             if len(commits) >= SAMPLES_MAX:
@@ -72,15 +75,17 @@ class Lags:
         for node, one in status.followers.items():
             seconds = max(0.0, totals_s[node] - fastest_s)
             # Entries from before this node's start might be much older than they seem.
-            is_known = one.match_index >= self._commits[0][0] or seconds > LAG_MAX_S
+            is_known = one.match_index >= max(1, self._commits[0][0]) or seconds > LAG_MAX_S
             lags[node] = Lag(
                 entries=max(0, status.commit_index - one.match_index),
-                seconds=seconds if is_known and one.match_index else None,
+                seconds=seconds if is_known else None,
                 needs_snapshot=one.state is ProgressState.SNAPSHOT,
             )
         return lags
 
     def _total_s(self, node: NodeId, match_index: int) -> float:
+        if not match_index:  # It has confirmed nothing since the election, but might have all earlier entries.
+            match_index = self._index_before_term if self._term == self._raft.term else self._raft.commit_index
         storing_s = max(0.0, self._age_after(match_index) - self.round_trips_s.get(node, 0.0))
         return max(storing_s, self._peers_applying_s.get(node, 0.0))
 

@@ -58,3 +58,15 @@ def test_the_age_of_entries_from_before_the_start_is_unknown():
     group = cluster(3).elect(1).isolate(3).propose(1, "x").settle()
 
     assert Lags(group[1], 0).measured()[3].seconds is None
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(0.5, None), (40, 40)])
+def test_a_member_that_has_stored_nothing_since_the_election_is_behind_since_then(seconds, expected):
+    group = cluster(3).elect(1)
+    lags = Lags(group[2], 0)
+    group.isolate(1).crash(3).restart(3).elect(2)
+
+    lags.tick(3600, backlog_s=0)
+    lags.tick(3600 + seconds, backlog_s=0)
+
+    assert lags.measured()[1].seconds == expected
