@@ -140,7 +140,7 @@ class Reports:
         def ask(address: str) -> Reply:
             if path == paths.FLIGHT_RECORD and address in new:
                 # Connect and log in first. A shorter round trip gives tighter bounds for the member's clock.
-                self._callers[address].call(paths.MEMBER_LIST)
+                self._callers[address].call(path, bytes_max=1)
             asked_at = time.time()
             return Reply(targets[address], self._callers[address].call(path), asked_at, time.time())
 

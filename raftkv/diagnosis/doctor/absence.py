@@ -40,7 +40,10 @@ def remedy(cluster: Cluster, member: Member) -> str:
     if is_replaced(cluster, member.node):
         return f"wait: {next_change(cluster)}"
     if member.answer is None and not member.is_heard:
-        return f"start {member.name} again, or: {replacement(cluster, member.node)}"
+        look = f"check whether {member.name} is paused or cut off, or its host is down"
+        return (
+            f"{look if member.has_timed_out else f'start {member.name} again'}, or: {replacement(cluster, member.node)}"
+        )
     if member.is_stuck:
         return f"repair the host of {member.name}, or: {replacement(cluster, member.node)}"
     if member.is_trailing and not _link_trouble(cluster, member):

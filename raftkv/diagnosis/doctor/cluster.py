@@ -59,6 +59,11 @@ class Member:
         return not has_caught_up(self.lag)
 
     @property
+    def has_timed_out(self) -> bool:
+        """Whether the request got no answer at all. The host of a process that has ended refuses the connection."""
+        return self.trouble.endswith(("no answer in time", "deadline exceeded"))
+
+    @property
     def is_timed(self) -> bool:
         """Whether the lag is known in seconds. Before cluster version 9, leaders and followers do not measure it."""
         return self.lag.seconds is not None and (self.report is None or self.report.pacing.HasField("applying"))

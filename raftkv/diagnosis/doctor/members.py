@@ -55,7 +55,14 @@ def _missing(cluster: Cluster) -> Iterator[Finding]:
 def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
     """Report members that the other members can reach, but the program that runs the doctor cannot."""
     for member in cluster.members:
-        if member.is_heard and member.trouble != OLDER:
+        if member.is_heard and member.has_timed_out and member.is_trailing:
+            yield Finding(
+                check="access",
+                what=f"{member.name} is too slow to answer: {member.trouble}",
+                why="it also answers the leader late, so its network link or its host is overloaded",
+                mend=f"check the bandwidth and the processor load of the host of {member.name}",
+            )
+        elif member.is_heard and member.trouble != OLDER:
             yield Finding(
                 check="access",
                 what=f"{member.name} does not answer from here: {member.trouble}",

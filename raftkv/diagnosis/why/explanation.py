@@ -33,6 +33,8 @@ UNHEARD = "it was not heard, and heard others"
 DEAF = "it heard too few, and was heard"
 HANDED_OVER = "and handed over"
 """Value of `detail` if a stopped leader transferred its leadership before its process ended."""
+UNRECORDED = "only its own record shows why"
+"""Value of `detail` if a leader transferred its leadership, and its record is unavailable."""
 _OF_A_START = frozenset({"start", "campaign", "answer", "counted", "step-down", "leader"})
 _VOTERS = ("voters", "outgoing_voters")
 TOGETHER_S = 0.5
@@ -218,10 +220,10 @@ class _Explanation:
         if failed := self._of_old("failed"):
             return Cause.FAILED, str(failed[-1].get("error", ""))
         if self._of_old("stopping"):
-            return Cause.STOPPED, HANDED_OVER if self._campaigns("transfer") else ""
+            return Cause.STOPPED, HANDED_OVER if self._was_transferred() else ""
         sickness = self._sickness()
-        if self._campaigns("transfer"):
-            return (Cause.SICK, sickness) if sickness else (Cause.MOVED, "")
+        if self._was_transferred():
+            return (Cause.SICK, sickness) if sickness else (Cause.MOVED, "" if self._old in self._nodes else UNRECORDED)
         if self._is_dead() and self._quorum_loss is None:
             return Cause.DIED, ""
         if self._stood_still() is not None:
@@ -236,6 +238,15 @@ class _Explanation:
         if cause is Cause.SILENT:
             return cause, self._refusal()
         return cause, self._direction() if cause is Cause.CUT_OFF else ""
+
+    def _was_transferred(self) -> bool:
+        """Without the new leader's record, the old leader's last transfer to it counts, unless it was given up."""
+        if self._campaigns("transfer"):
+            return True
+        if self._current is None or self._current.leader in self._nodes:
+            return False
+        last = self._of_old("transfer")[-1:]
+        return any(one.get("state") == "begun" and one.get("target") == self._current.leader for one in last)
 
     def _find_lost_half(self) -> set[str]:
         """Return the members that the leader lost, if it continued with half of the voters."""

@@ -113,6 +113,8 @@ def _what(failover: Failover) -> str:
             return f"{old} was stopped" + (" and transferred leadership" if failover.detail else "")
         case Cause.SICK:
             return f"{old} was unhealthy ({failover.detail})"
+        case Cause.MOVED if failover.detail:
+            return f"{old} transferred leadership ({failover.detail})"
         case Cause.MOVED:
             return f"{old} transferred leadership on request"
         case Cause.HUNG:

@@ -11,6 +11,7 @@ from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.machines import quantile_s
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
+from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.pb import report_pb2, rpc_pb2
 from tests.diagnosis.doctor.reports import DAY_S, NOW, Change, cluster_of, healthy, mentions, without
 from tests.docs.cli import follow
@@ -268,6 +269,25 @@ def test_doctor_chooses_the_member_with_the_latest_log_after_a_lost_quorum() -> 
     (found,) = examine(cluster_of(reports, dict.fromkeys((1, 2, 3), "no answer")))
 
     assert mentions(found.mend, "start n4", "--force-new-cluster")
+
+
+def test_a_member_that_might_still_run_is_not_to_be_started_again():
+    reports = healthy()
+    without("n3", reports, "silent")
+
+    (found,) = examine(cluster_of(reports, {3: f"10.0.0.3:2379: {NO_ANSWER}"}))
+
+    assert mentions(found.mend, "n3 is paused or cut off")
+
+
+def test_a_member_that_is_late_for_everybody_is_not_blamed_on_its_client_urls():
+    reports = healthy()
+    del reports["n3"]
+    reports["n1"].lags.add(member=3, seconds=2)
+
+    found = examine(cluster_of(reports, {3: f"10.0.0.3:2379: {NO_ANSWER}"}))
+
+    assert [mentions(one.why, "network link") for one in found if one.check == "access"] == [True]
 
 
 @pytest.mark.parametrize("names", [["n1"], ["n3"], ["n1", "n3"]])

@@ -174,6 +174,18 @@ def test_a_slow_disk_is_named_as_the_cause_of_a_leadership_transfer() -> None:
     assert "n1 is unhealthy: the disk has not responded for 0.31 s" in told(failover)
 
 
+@pytest.mark.parametrize(
+    ("name", "without", "text"),
+    [
+        ("moved", "n1", "n2 transferred leadership on request"),
+        ("stop", "n2", "n1 was stopped and transferred leadership"),
+        ("stop", "n1", "n1 transferred leadership (only its own record shows why)"),
+    ],
+)
+def test_a_missing_record_does_not_lead_to_a_false_cause_of_a_transfer(name, without, text):
+    assert narration.headline(last(timeline(name, without=without))).startswith(text)
+
+
 def test_a_past_health_problem_is_not_the_cause_of_a_failover() -> None:
     n1, n2, n3 = led_by_n1()
     n1.say(NOW + 5.0, "health", 1, severity="slow", reasons="the event loop was stalled 3 times")
