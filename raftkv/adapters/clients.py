@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import atexit
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from pkgutil import resolve_name
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from raftkv.client import Client, connect
-from raftkv.errors import ConfigError
+from raftkv.client.threads.forwarding import finished
+from raftkv.errors import ConfigError, NotFound
+
+T = TypeVar("T")
 
 CONNECT_OPTIONS: Final = ("endpoints", "timeout", "ca_cert", "cert", "key", "user", "password")
 
@@ -21,6 +25,7 @@ class Store:
 
     Attributes:
         prefix: the beginning of all keys of the adapter.
+        evicts: the option `evict`; None if it is not set.
     """
 
     def __init__(self, options: Mapping[str, Any], *, prefix: str, others: Sequence[str] = ()) -> None:
@@ -40,6 +45,9 @@ class Store:
         self.prefix: str = options.get("prefix", prefix)
         if not isinstance(self.prefix, str) or not self.prefix.endswith("/"):
             raise ConfigError(f"prefix is {self.prefix!r}; allowed: text that ends with '/', such as {prefix!r}")
+        self.evicts: bool | None = options.get("evict")
+        if not isinstance(self.evicts, bool | None):
+            raise ConfigError(f"evict is {self.evicts!r}; allowed: True or False")
         self._client: object = options.get("client")
         self._arguments = {name: options[name] for name in CONNECT_OPTIONS if name in options}
         if self._client is not None and self._arguments:
@@ -59,6 +67,20 @@ class Store:
         if not isinstance(self._client, Client):
             raise ConfigError(f"client is {self._client!r}; allowed: a result of raftkv.connect or raftkv.member")
         return self._client
+
+    def with_lease(self, ttl: int, write: Callable[[int], T], *, is_evictable: bool, keys: int = 1) -> T:
+        """Call `write` with a shared lease for this many keys, and again if that lease no longer exists."""
+        sender = self.kv.sender
+        leases, end = sender.evictable if is_evictable else sender.expiry, time.monotonic() + sender.timeout
+        while True:
+            lease = (leases.at_hand(ttl) if keys == 1 else 0) or finished(
+                sender.run(lambda _: leases.take(ttl, keys=keys, timeout=sender.timeout), is_repeatable=True)
+            )
+            try:
+                return write(lease)
+            except NotFound as error:
+                if not leases.forget(error) or time.monotonic() >= end:
+                    raise
 
 
 def _shared_client(arguments: Mapping[str, Any]) -> Client:

@@ -56,10 +56,13 @@ def entry_in(item: KeyValue | None) -> Entry | None:
     return Entry(data, float(expires_at)) if float(expires_at) > time.time() else None
 
 
-def update(kv: Client, key: str, change: Callable[[KeyValue | None], Entry | None]) -> Entry | None:
+def update(
+    kv: Client, key: str, change: Callable[[KeyValue | None], Entry | None], lease: int | None = None
+) -> Entry | None:
     """Replace the entry of a key atomically, and return the new entry.
 
-    `change` gets the key, and returns the new entry or None to write nothing; see `counters.Change`.
+    `change` gets the key, and returns the new entry or None to write nothing; see `counters.Change`. Without `lease`,
+    the key gets the entry's TTL.
     """
     new: Entry | None = None
 
@@ -68,11 +71,13 @@ def update(kv: Client, key: str, change: Callable[[KeyValue | None], Entry | Non
         old, new = entry_in(item), change(item)
         if new is None:
             return None
+        if lease is not None:
+            return Write(bytes(new), lease=lease)
         if old is not None and old.expires_at == new.expires_at:
             return Write(bytes(new))
         return Write(bytes(new), lease=0, ttl=new.ttl)
 
-    finished(kv.sender.change(key.encode(), write_of, None, reads_first=True))
+    finished(kv.sender.change(key.encode(), write_of, None, lease=lease or 0, reads_first=True))
     return new
 
 

@@ -18,6 +18,7 @@ from limits.storage import MovingWindowSupport, SlidingWindowCounterSupport, Sto
 
 from raftkv.adapters.clients import Store
 from raftkv.adapters.entries import Entry, add, entry_in, time_bytes, update
+from raftkv.adapters.outages import fails_fast
 from raftkv.client import Json, KeyValue, RangeResult
 from raftkv.client.transaction import TxnOperation
 from raftkv.errors import RaftkvError, RequestError
@@ -47,14 +48,16 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
 
     def check(self) -> bool:
         try:
-            self._store.kv.exists(self._store.prefix)
+            self._read("fixed", "")
         except RequestError:
             return False
         return True
 
+    @fails_fast
     def reset(self) -> int:
         return self._store.kv.delete(prefix=self._store.prefix).deleted
 
+    @fails_fast
     def clear(self, key: str) -> None:
         kv = self._store.kv
         kv.txn().then(*(kv.op.delete(self._key(strategy, key)) for strategy in STRATEGIES)).commit()
@@ -62,11 +65,13 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
     def _key(self, strategy: str, key: str) -> str:
         return f"{self._store.prefix}{strategy}/{key}"
 
+    @fails_fast
     def _read(self, strategy: str, key: str) -> KeyValue | None:
         return self._store.kv.get(self._key(strategy, key))
 
     # Fixed window -----------------------------------------------------------------------------------------------------
 
+    @fails_fast
     def incr(self, key: str, expiry: int, amount: int = 1) -> int:
         name, count = self._key("fixed", key), 0
 
@@ -112,6 +117,7 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
 
     # Sliding window counter -------------------------------------------------------------------------------------------
 
+    @fails_fast
     def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         def acquired(item: KeyValue | None) -> Entry | None:
             window, previous, current, left_s = _windows_in(item, expiry)
@@ -134,11 +140,13 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
         _, previous, current, left_s = _windows_in(self._read("sliding", key), expiry)
         return previous, left_s if previous else 0.0, current, left_s + expiry
 
+    @fails_fast
     def clear_sliding_window(self, key: str, expiry: int) -> None:
         self._store.kv.delete(self._key("sliding", key))
 
     # Moving window ----------------------------------------------------------------------------------------------------
 
+    @fails_fast
     def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         def acquired(item: KeyValue | None) -> Entry | None:
             hits = _hits_in(item, expiry)

@@ -75,6 +75,7 @@ class Sender:
         self.timeout = checked_timeout(timeout)
         self.limits = limits or Limits()
         self.expiry: Final = ExpiryLeases(home)
+        self.evictable: Final = ExpiryLeases(home, is_evictable=True)
         self.backoff: Final = Backoff()
         self.counters: Final = Counters(self.expiry, self.backoff)
         self.schedules: Final = WeakValueDictionary[str, object]()

@@ -286,6 +286,7 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: fl
                 change.least is None or numbers[place] >= change.least for place, change in changes.items()
             )
             attempt = TxnBuilder().when(*(unchanged(key, item) for key, item in known.items()))
+            attempt.request.usesReserve = wanted.usesReserve
             if is_allowed:
                 attempt.request.compare.extend(wanted.compare)
                 attempt.request.success.extend(wanted.success)

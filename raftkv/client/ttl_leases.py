@@ -12,6 +12,7 @@ time in which the store is stopped (`raftkv.state.lease`).
 from __future__ import annotations
 
 import asyncio
+import secrets
 from bisect import bisect_left, insort
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,6 +25,7 @@ from raftkv.client.coordination.leasing import checked_ttl, grant, new_lease_id
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.transport.outcomes import too_late
 from raftkv.errors import LEASE_NOT_FOUND, ConfigError, RequestError
+from raftkv.pb.evictable import EVICTABLE_LEASES
 
 Lifetime = float | timedelta
 """The TTL of a key: whole seconds, as a number or a `timedelta`."""
@@ -56,8 +58,9 @@ class SharedLease:
 class ExpiryLeases:
     """The shared leases of one client. Except for `at_hand` and `forget`, use it only on the client's event loop."""
 
-    def __init__(self, home: EngineProvider) -> None:
+    def __init__(self, home: EngineProvider, *, is_evictable: bool = False) -> None:
         self._home = home
+        self._is_evictable = is_evictable
         self._leases: list[SharedLease] = []
         """The leases in the order in which they expire. The list is never changed, because other threads read it."""
         self._least_ttl = 0
@@ -140,7 +143,8 @@ class ExpiryLeases:
 
     async def _grant(self, ttl: int, timeout: float) -> None:
         sent_at = now()
-        lease_id = new_lease_id()
+        first, end = EVICTABLE_LEASES.start, EVICTABLE_LEASES.stop
+        lease_id = first + secrets.randbelow(end - first) if self._is_evictable else new_lease_id()
         granted_ttl = await grant(self._home, lease_id, ttl, timeout, counts_stops=True)
         if granted_ttl > ttl:
             self._least_ttl = granted_ttl

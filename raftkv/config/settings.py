@@ -115,6 +115,8 @@ class ServerConfig:
     auto_compaction_revisions: int = 0
     """Number of revisions that automatic compaction keeps; 0: no limit."""
     limit_history: bool = False
+    keeps_history: bool = False
+    """Whether a flag forbids compactions that make room for a cache or for workers."""
     corrupt_check_time_s: float = 3600.0
     """A check keeps one thread of each member busy for about two seconds per million keys."""
     cluster_version_wait_s: float = 0.0

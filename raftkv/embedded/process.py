@@ -366,11 +366,10 @@ def _configured(home: Home, settings: Settings, flags: MemberFlags) -> tuple[Ser
     }
     context = serve.make_context("serve", [word for pair in arguments.items() for word in pair])
     config = config_from({**context.params, **flags.values}, given=flags.values.keys())
-    keeps_all_history = "auto_compaction_retention" in flags.values and not config.has_retention
     config = replace(
         config,
         cluster_version_wait_s=max(0.0, CLUSTER_VERSION_WAIT_S - (0.0 if urls else home.upgraded_s())),
-        limit_history=flags.values.get("limit_history", not keeps_all_history),
+        limit_history=not config.keeps_history,
     )
     # If the application has set other client URLs, add the member's own socket.
     if sockets["kv"] not in config.listen_client_urls:

@@ -42,6 +42,8 @@ _TRANSPORT_FIELDS = frozenset(
     {b"te", b"content-type", b"content-length", b"accept-encoding", b"user-agent"}
     | {b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
+GRPC_OVERHEAD_BYTES = 512 * 1024
+"""As in etcd, a server receives messages that are this much larger than `--max-request-bytes`."""
 
 
 class TooLarge(ResourceExhausted):

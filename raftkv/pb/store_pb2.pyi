@@ -454,7 +454,7 @@ class Answer(_message.Message):
     def __init__(self, put: _Optional[_Union[_rpc_pb2.PutResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeResponse, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnResponse, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionResponse, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeResponse, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ..., lease_txn: _Optional[_Union[LeaseTxnResponse, _Mapping]] = ...) -> None: ...
 
 class Failure(_message.Message):
-    __slots__ = ("code", "message", "outcome")
+    __slots__ = ("code", "message", "outcome", "limit")
     class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         UNKNOWN: _ClassVar[Failure.Outcome]
@@ -464,7 +464,9 @@ class Failure(_message.Message):
     CODE_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
     code: int
     message: str
     outcome: Failure.Outcome
-    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., outcome: _Optional[_Union[Failure.Outcome, str]] = ...) -> None: ...
+    limit: int
+    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., outcome: _Optional[_Union[Failure.Outcome, str]] = ..., limit: _Optional[int] = ...) -> None: ...

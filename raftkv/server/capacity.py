@@ -5,6 +5,8 @@
     disk     free space above the watchdog's limit         ───► `room_bytes`: `--limit-history` stays below it
 
 A member with less than the quorum warns, but goes on storing every write for as long as it can.
+
+Taking a job is a write, too. Workers may therefore use a *reserve* beyond `limit_bytes`, and can empty a full store.
 """
 
 from __future__ import annotations
@@ -25,6 +27,9 @@ from raftkv.system.memory_limit import index_bytes_max, memory_limit_bytes
 
 MEMORY_LOOK_S: Final = 10.0
 """Interval at which the memory limit is read again, because a container can be resized while it runs."""
+RESERVE_SHARE: Final = 0.1
+RESERVE_BYTES_MIN: Final = 32 << 20
+"""The database can exceed a small quota by several commits before the alarm is raised."""
 
 
 class OwnProfile:
@@ -97,6 +102,12 @@ class Capacity:
         """
         leads_near_limit = size_bytes > self._last_limit_bytes and self._node.raft.role is RoleName.LEADER
         return leads_near_limit and size_bytes > self.limit_bytes
+
+    def has_reserve(self) -> bool:
+        """Return whether workers may still write to a full store."""
+        quota_bytes = self.quota_bytes + max(RESERVE_SHARE * self.quota_bytes, RESERVE_BYTES_MIN)
+        fitting_bytes = (1 + RESERVE_SHARE) * self._fitting_bytes(self.memory_bytes)
+        return self._machine.bytes_in_use < min(quota_bytes, fitting_bytes)
 
     def _fitting_bytes(self, memory_bytes: int) -> float:
         """Return the size of the database at which its index fills this memory, if both grow in proportion."""

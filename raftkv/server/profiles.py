@@ -32,6 +32,7 @@ def profile_of(config: ServerConfig) -> Profile:
         retention_s=inf if config.auto_compaction_revisions else retention_s,
         retention_revisions=config.auto_compaction_revisions or inf,
         limits_history=config.limit_history,
+        keeps_history=config.keeps_history,
         voters=config.voters or 0,
         version_wait_s=config.cluster_version_wait_s,
     )

@@ -4,67 +4,108 @@ from __future__ import annotations
 
 import pickle
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from asgiref.sync import sync_to_async
+from django.conf import settings
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
 from raftkv.adapters.clients import Store
 from raftkv.adapters.entries import NEVER, Entry, add, entry_in, update
+from raftkv.adapters.outages import fails_fast
 from raftkv.client import KeyValue
 from raftkv.client.bulk import CHUNK_ROWS
+from raftkv.client.ttl_leases import KEYS_MAX
+from raftkv.errors import NO_SPACE, RequestError, ResourceExhausted
+from raftkv.pb.evictable import ENDLESS_S
 
+PREFIX: Final = "django/cache/"
+SESSIONS_PREFIX: Final = "django/sessions/"
+"""The prefix that the manual recommends for sessions."""
 _INT_HEAD: Final = b"I"
 _INT_TAIL: Final = b"\n."
 """Protocol 0 pickles an integer as decimal text between these two, to which the store can add."""
 
 
+class UnreadSession(dict[str, Any]):
+    """An empty session that stands in for one that could not be read, and can never overwrite it.
+
+    If the cache raised the error instead, Django would ignore it and delete the user's cookie.
+    """
+
+    def __init__(self, error: RequestError) -> None:
+        self._error = error
+
+    def __reduce__(self) -> NoReturn:
+        raise self._error
+
+
 class RaftkvCache(BaseCache):
-    """A cache in raftkv. `add`, `incr` and `touch` are atomic. Entries expire, but are never evicted."""
+    """A cache in raftkv. `add`, `incr` and `touch` are atomic. Entries are evictable, except for sessions."""
 
     def __init__(self, location: str | Sequence[str], params: Mapping[str, Any]) -> None:
         super().__init__(params)
         endpoints = {"endpoints": location} if location else {}
-        self._store = Store({**params.get("OPTIONS", {}), **endpoints}, prefix="django/cache/")
+        options = {**params.get("OPTIONS", {}), **endpoints}
+        self._store = Store(options, prefix=PREFIX, others=("evict",))
+        evicts = self._store.evicts
+        self._evicts = not _is_for_sessions(self._store.prefix) if evicts is None else evicts
 
     def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
-        entry = entry_in(self._store.kv.get(self._key(key, version)))
+        try:
+            entry = self._read(key, version)
+        except RequestError as error:
+            if not _is_session(key):
+                raise
+            return UnreadSession(error)
         return default if entry is None else _value_of(entry)
 
+    @fails_fast
     def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
         stored = {key: self._key(key, version) for key in keys}
         items = self._store.kv.get_many(stored.values())
         return {key: _value_of(entry) for key, name in stored.items() if (entry := entry_in(items[name]))}
 
     def has_key(self, key: str, version: int | None = None) -> bool:
-        return entry_in(self._store.kv.get(self._key(key, version))) is not None
+        return self._read(key, version) is not None
 
     def set(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        entry = Entry(_pickled(value), self._expires_at(timeout))
-        self._store.kv.put(self._key(key, version), bytes(entry), ttl=entry.ttl)
+        name, entry = self._key(key, version), Entry(_pickled(value), self._expires_at(timeout))
+        self._write([key], version, entry, lambda lease: self._store.kv.put(name, bytes(entry), lease=lease))
 
     def set_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[str]:
+        def put(keys: list[str], lease: int) -> int:
+            return self._store.kv.put_many({self._key(key, version): rows[key] for key in keys}, lease=lease)
+
         empty = Entry(b"", self._expires_at(timeout))
-        rows = {self._key(key, version): bytes(replace(empty, data=_pickled(value))) for key, value in data.items()}
-        self._store.kv.put_many(rows, ttl=empty.ttl)
-        return []
+        rows = {key: bytes(replace(empty, data=_pickled(value))) for key, value in data.items()}
+        left, refused = iter(rows), list[str]()
+        while chunk := list(islice(left, KEYS_MAX)):
+            if self._write(chunk, version, empty, partial(put, chunk)) is None:
+                refused += chunk
+        return refused
 
     def add(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         new = Entry(_pickled(value), self._expires_at(timeout))
-        return update(self._store.kv, self._key(key, version), lambda old: None if entry_in(old) else new) is not None
+        write = partial(update, self._store.kv, self._key(key, version), lambda old: None if entry_in(old) else new)
+        return self._write([key], version, new, write, replaces=False) is not None
 
     def touch(self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         def touched(item: KeyValue | None) -> Entry | None:
             old = entry_in(item)
-            return None if old is None else Entry(old.data, self._expires_at(timeout))
+            return None if old is None else replace(empty, data=old.data)
 
-        return update(self._store.kv, self._key(key, version), touched) is not None
+        empty = Entry(b"", self._expires_at(timeout))
+        write = partial(update, self._store.kv, self._key(key, version), touched)
+        return self._write([key], version, empty, write) is not None
 
+    @fails_fast
     def incr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
         def increased(item: KeyValue | None) -> Entry | None:
             old = entry_in(item)
@@ -82,18 +123,50 @@ class RaftkvCache(BaseCache):
         """Before Django 6.1, the inherited method is not atomic, and resets the timeout."""
         return await sync_to_async(self.incr)(key, delta, version)
 
+    @fails_fast
     def delete(self, key: str, version: int | None = None) -> bool:
         return any(map(entry_in, self._store.kv.delete(self._key(key, version), previous=True).previous))
 
+    @fails_fast
     def delete_many(self, keys: Iterable[str], version: int | None = None) -> None:
         kv = self._store.kv
         deletions = (kv.op.delete(self._key(key, version)) for key in keys)
         while chunk := list(islice(deletions, CHUNK_ROWS)):
             kv.txn().then(*chunk).commit()
 
+    @fails_fast
     def clear(self) -> None:
         """Delete all keys below the option `prefix`, whatever their KEY_PREFIX and version."""
         self._store.kv.delete(prefix=self._store.prefix)
+
+    @fails_fast
+    def _read(self, key: str, version: int | None) -> Entry | None:
+        return entry_in(self._store.kv.get(self._key(key, version)))
+
+    @fails_fast
+    def _write(
+        self,
+        keys: list[str],
+        version: int | None,
+        entry: Entry,
+        write: Callable[[int], object],
+        *,
+        replaces: bool = True,
+    ) -> object:
+        """Call `write` with a lease that outlasts `entry`, and return its result. If evictable keys find no room, delete
+        the entries that they would replace, and return None.
+        """
+        is_evictable, ttl = self._evicts and not any(map(_is_session, keys)), entry.ttl
+        if ttl is None and not is_evictable:
+            return write(0)
+        try:
+            return self._store.with_lease(ttl or ENDLESS_S, write, is_evictable=is_evictable, keys=len(keys))
+        except ResourceExhausted as error:
+            if not (is_evictable and error.message == NO_SPACE):
+                raise
+        if replaces:
+            self.delete_many(keys, version)
+        return None
 
     def _key(self, key: str, version: int | None) -> str:
         return f"{self._store.prefix}{self.make_and_validate_key(key, version)}"
@@ -104,6 +177,22 @@ class RaftkvCache(BaseCache):
             return NEVER
         # With a timeout of 0, the entry must also have expired for a host whose clock is behind.
         return time.time() + float(seconds) if seconds > 0 else 0.0
+
+
+def _is_session(key: object) -> bool:
+    """Return whether a key belongs to Django's session engine `cache`. The engine `cached_db` has another copy."""
+    text = str(key)
+    return text.startswith("django.contrib.sessions.cache") and not text.startswith("django.contrib.sessions.cached_db")
+
+
+def _is_for_sessions(prefix: str) -> bool:
+    """Return whether a cache is set aside for sessions, or might hold some that `_is_session` does not recognize."""
+    if prefix == SESSIONS_PREFIX:
+        return True
+    if not settings.configured or settings.SESSION_ENGINE.startswith("django.contrib.sessions.backends."):
+        return False
+    options = settings.CACHES.get(settings.SESSION_CACHE_ALIAS, {}).get("OPTIONS", {})
+    return bool(options.get("prefix", PREFIX) == prefix)
 
 
 def _pickled(value: Any) -> bytes:

@@ -1,7 +1,7 @@
 """A backend for `django.tasks`, or before Django 6 for its backport django-tasks.
 
     PREFIX/queues/NAME/…    a job queue for each of Django's queues. The value of a job is the `Record` of a new task
-    PREFIX/results/ID       the `Record` of a task that a worker has begun, with a TTL
+    PREFIX/results/ID       the `Record` of a task that a worker has begun, with a TTL. It is evictable
 
 The job decides whether a task is ready, running or failed, because the queue also changes it without this backend: when
 a worker dies, or an operator retries or deletes the job. The ID of a task begins with the name of its queue.
@@ -31,6 +31,7 @@ from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from raftkv.adapters.clients import Store
+from raftkv.adapters.outages import fails_fast
 from raftkv.client import Job, JobInfo, JobQueue
 from raftkv.client.scheduling.attempts import (
     ATTEMPTS_MAX,
@@ -47,7 +48,7 @@ from raftkv.client.scheduling.leading import this_process
 from raftkv.client.scheduling.running import ending_forked_children
 from raftkv.client.threads.forwarding import finished
 from raftkv.client.transaction import Condition, KeyReference, TxnOperation
-from raftkv.errors import ConfigError, LeaseLost, NotFound, RequestError
+from raftkv.errors import ConfigError, LeaseLost, RequestError
 
 if TYPE_CHECKING or django.VERSION >= (6,):
     from django.tasks import base, signals, task_backends
@@ -106,7 +107,9 @@ class Record:
         values = json.loads(data)
         return Record(**{one.name: values[one.name] for one in fields(Record) if one.name in values})
 
-    def begin(self) -> None:
+    def begin(self, attempt: int) -> None:
+        """Django counts attempts by `worker_ids`. The job has counted those whose record was evicted or never stored."""
+        self.worker_ids += ["unknown"] * (attempt - 1 - len(self.worker_ids))
         self.status, self.last_attempted_at, self.finished_at = "RUNNING", _now(), None
         self.started_at = self.started_at or self.last_attempted_at
         self.worker_ids.append(this_process())
@@ -134,7 +137,9 @@ class RaftkvBackend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
         super().__init__(alias, params)
-        self._store = Store(self.options, prefix="django/tasks/", others=("retry", "result_ttl", *QUEUE_OPTIONS))
+        self._store = Store(
+            self.options, prefix="django/tasks/", others=("evict", "retry", "result_ttl", *QUEUE_OPTIONS)
+        )
         self._result_ttl_s = max(1, math.ceil(seconds_of("result_ttl", self.options.get("result_ttl", RESULT_TTL))))
         self._time_limit_s = checked_time_limit(self.options.get("time_limit"))
 
@@ -152,6 +157,7 @@ class RaftkvBackend(BaseTaskBackend):
         rules = replace(rules, on_abandoned=on_abandoned)
         return JobQueue(self._store.kv, f"{self._store.prefix}queues/{name}", option("ttl", TTL_S), rules)
 
+    @fails_fast
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         self.validate_task(task)
         args, kwargs = _checked_json([args, kwargs], "the arguments")
@@ -169,6 +175,7 @@ class RaftkvBackend(BaseTaskBackend):
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
+    @fails_fast
     def get_result(self, result_id: str) -> Any:
         name = str(result_id).rpartition(".")[0]
         if not _QUEUE_NAME.fullmatch(name):
@@ -207,7 +214,7 @@ class RaftkvBackend(BaseTaskBackend):
 
         with job:
             record = Record.parse(self._stored(job))
-            record.begin()
+            record.begin(job.attempt)
             result = self._result(job.id, record)
             self._save(job, record, job.fence)
             signals.task_started.send(type(self), task_result=result)
@@ -263,7 +270,9 @@ class RaftkvBackend(BaseTaskBackend):
 
     def _save(self, job: Job, record: Record, is_ours: Condition) -> None:
         def commit(put: TxnOperation) -> None:
-            if not self._store.kv.txn().when(is_ours).then(put).commit().succeeded:
+            txn = self._store.kv.txn().when(is_ours).then(put)
+            txn.request.usesReserve = True
+            if not txn.commit().succeeded:
                 raise LeaseLost(f"{job!r} no longer belongs to this worker")
 
         self._patiently(lambda: self._write(job.id, record, commit), job)
@@ -276,16 +285,11 @@ class RaftkvBackend(BaseTaskBackend):
 
     def _write(self, task_id: str, record: Record, commit: Callable[[TxnOperation], None]) -> None:
         """Pass the put of a record to `commit`. An operation has no `ttl`, so it gets one of the shared leases."""
-        kv, ttl = self._store.kv, self._result_ttl_s
-        sender = kv.sender
-        while True:
-            lease = finished(sender.run(lambda _: sender.expiry.take(ttl, timeout=sender.timeout), is_repeatable=True))
-            try:
-                commit(kv.op.put(self._key(task_id), bytes(record), lease=lease))
-                return
-            except NotFound as error:
-                if not sender.expiry.forget(error):
-                    raise
+        self._store.with_lease(
+            self._result_ttl_s,
+            lambda lease: commit(self._store.kv.op.put(self._key(task_id), bytes(record), lease=lease)),
+            is_evictable=self._store.evicts is not False,
+        )
 
     def _key(self, task_id: str) -> str:
         return f"{self._store.prefix}results/{task_id}"

@@ -63,6 +63,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     if flags["debug"]:
         fields["log_level"] = "debug"
     retention_s, revisions = _retention(flags["auto_compaction_mode"], flags["auto_compaction_retention"])
+    keeps_all = "auto_compaction_retention" in given and not (retention_s or revisions)
     return ServerConfig(
         **fields,
         data_dir=data_dir,
@@ -70,6 +71,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         initial_cluster=initial_cluster,
         auto_compaction_s=retention_s,
         auto_compaction_revisions=revisions,
+        keeps_history=not flags["limit_history"] and (keeps_all or "limit_history" in given),
         audit_log=flags["audit_log"],
         tls=TlsConfig(**_fields(CLIENT_TLS, flags)),
         peer_tls=TlsConfig(**_fields(PEER_TLS, flags), is_for_peers=True),

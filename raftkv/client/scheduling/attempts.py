@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 from raftkv.client.scheduling.periods import in_seconds
 from raftkv.client.sending import Sender
 from raftkv.errors import (
+    NO_SPACE,
     TOO_MANY_REQUESTS,
     Cancelled,
     ConfigError,
@@ -46,6 +47,8 @@ REPORT_S: Final = 3.0
 """A long outage ends the leases of all processes. A process that has lost its own waits this long before it repeats
 the work of others, who might only be about to report it as done.
 """
+_PASSING: Final = {TOO_MANY_REQUESTS: "a busy node", NO_SPACE: "space"}
+"""Refusals that end by themselves, and what a worker then waits for."""
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
 
@@ -112,7 +115,7 @@ async def retried_while_busy(
     sender: Sender | None = None,
     is_repeatable: bool = True,
 ) -> T:
-    """Call `send` again, after a growing pause, while the node rejects its request with "too many requests".
+    """Call `send` again, after a growing pause, while the node is too busy or too full for its request.
 
     Args:
         send: sends the request.
@@ -127,18 +130,18 @@ async def retried_while_busy(
             return await send()
         except ResourceExhausted as error:
             is_safe = is_repeatable or error.outcome is Outcome.NOT_APPLIED
-            if error.message != TOO_MANY_REQUESTS or not is_safe or time.monotonic() + pause_s > end:
+            if error.message not in _PASSING or not is_safe or time.monotonic() + pause_s > end:
                 raise
             if pause_s == BUSY_PAUSE_MIN_S:
-                log.warning("waiting for a busy node: %s", error)
+                log.warning("waiting for %s: %s", _PASSING[error.message], error)
         await _pause(random.uniform(pause_s / 2, pause_s), sender)
         pause_s = min(2 * pause_s, BUSY_PAUSE_MAX_S)
 
 
 def is_outage(error: RequestError) -> bool:
-    """Return whether a request has failed for lack of a response. A fork in another thread can also cut one off."""
+    """Return whether a request has failed for lack of a response or of space. A fork can also cut a response off."""
     is_cut_off = isinstance(error, Cancelled) and error.outcome is Outcome.UNKNOWN
-    return is_cut_off or isinstance(error, Unavailable | DeadlineExceeded) or error.message == TOO_MANY_REQUESTS
+    return is_cut_off or isinstance(error, Unavailable | DeadlineExceeded) or error.message in _PASSING
 
 
 async def retried_through_outage(

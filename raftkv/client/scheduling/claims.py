@@ -52,6 +52,7 @@ class QueueRequests:
         self._expiry = sender.expiry
 
     async def transact(self, request: rpc_pb2.TxnRequest) -> TxnResult:
+        request.usesReserve = True
         return await self._send(lambda: calls.txn(request))
 
     async def get(self, key: bytes) -> KeyValue | None:
@@ -277,7 +278,7 @@ class Claim:
         await requests.promote(notes.due_ns, job.key)
 
     async def _or_release(self, write: Awaitable[object]) -> None:
-        """Await a write. If it is refused, for example by a full store, delete the claim so that the job is free."""
+        """Await a write. If it is refused, for example as too large, delete the claim so that the job is free."""
         try:
             await write
         except (ResourceExhausted, InvalidArgument):

@@ -283,6 +283,7 @@ class PeriodicJob:
         txn = TxnBuilder().when(*([term.fence] if is_fenced else []), KeyReference(self.name).mod_revision == known)
         txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)), *writes)
         txn.otherwise(OPERATIONS.get(self.name), OPERATIONS.get(term.key))
+        txn.request.usesReserve = state.is_done  # A full store delays the next run, but lets this one end.
         sender = self._client.sender
 
         async def send() -> TxnResult:

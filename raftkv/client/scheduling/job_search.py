@@ -51,10 +51,12 @@ class JobSearch:
 
     Attributes:
         backlog: number of free jobs that the last read has counted; 0 while the queue is watched.
+        has_claims: whether a worker has had a job at the last read, or since.
     """
 
     def __init__(self, requests: QueueRequests) -> None:
         self.backlog = 0
+        self.has_claims = False
         self._requests = requests
         self._store = requests.store
         self._free: dict[bytes, StoredJob] = {}
@@ -69,15 +71,16 @@ class JobSearch:
         self._ids_start = self._store.ids
         self._ids_swept_until = 0.0
 
-    async def wait(self, wanted: int) -> None:
-        """Wait until at least one job is free. `wanted` is the number of jobs that the caller could take."""
+    async def wait(self, wanted: int) -> bool:
+        """Return True when a job is free, or False when `has_claims` becomes true. The caller could take `wanted` jobs."""
         while True:
+            had_claims = self.has_claims
             if self._events is not None:
                 await self._follow(self._events)
             elif len(self._free) < min(wanted, self.backlog) or not self._free or time.monotonic() > self._fresh_until:
                 await self._read(wanted)
-            if self._free:
-                return
+            if self._free or (self.has_claims and not had_claims):
+                return bool(self._free)
 
     def choose(self, count: int) -> list[StoredJob]:
         """Return up to `count` free jobs. They stay on the list until `forget` is called."""
@@ -133,6 +136,7 @@ class JobSearch:
                 self._rivals_until = time.monotonic() + RIVALS_S
         self._fresh_until = time.monotonic() + FRESH_S
         self.backlog = page.free_count if page.free else 0
+        self.has_claims = page.has_claims
         if not page.free:
             self._events = watch_from(self._requests.home, page.revision + 1, prefix=self._store.prefix)
 
@@ -210,6 +214,8 @@ class JobSearch:
                 elif not is_put:
                     if item.key.startswith(store.taken):
                         released.add(item.key[len(store.taken) :])
+                elif item.key.startswith(store.taken):
+                    self.has_claims = True
                 elif item.key.startswith(store.due):
                     self._due_ns = min(self._due_ns, store.parse_due(item.key)[0])
                 elif item.key.startswith(store.notes) and (job := free.get(item.key[len(store.notes) :])):

@@ -133,6 +133,7 @@ class Page:
         following: KEY at which the next page begins; None at the end of the range.
         orphans: KEYs of notes without a job.
         due: the first delayed jobs, as pairs of due time and KEY.
+        has_claims: whether a worker has one of the jobs.
     """
 
     revision: int
@@ -141,6 +142,7 @@ class Page:
     following: bytes | None
     orphans: list[bytes]
     due: list[tuple[int, bytes]]
+    has_claims: bool
 
 
 class JobStore:
@@ -227,7 +229,8 @@ class JobStore:
         ]
         orphans = [key for key in notes if key not in jobs and (following is None or key < following)]
         free_count = max(len(free), lists[0].count - lists[1].count)
-        return Page(done.revision, free, free_count, following, orphans, [self.parse_due(one.key) for one in due.items])
+        delayed = [self.parse_due(one.key) for one in due.items]
+        return Page(done.revision, free, free_count, following, orphans, delayed, bool(taken))
 
     def parse_due(self, due_key: bytes) -> tuple[int, bytes]:
         """Return the due time and the KEY of a key below `NAME/jobs.due/`."""
@@ -307,6 +310,7 @@ class JobStore:
         """
         builder, taken = TxnBuilder().then(*writes), self.taken + job.key
         request = builder.request
+        request.usesReserve = True
         request.compare.extend([_unchanged(job.item), _missing(taken)] if claim is None else _held(claim))
         for deletion in self._free_id(job.key):
             # A follow-up job can take over the ID, but a transaction cannot both delete and put its key.

@@ -271,9 +271,10 @@ class Dispatcher:
 
     async def _prepare_bids(self) -> None:
         """Take the next step towards bids: wait for free jobs, get leases, give up a job, or choose the jobs."""
-        # An idle loop also has a lease, because its loss reveals an outage.
-        await _renew_leases(call.worker for call in self._waiting() if call.is_loop)
-        await self._search.wait(len(self._seats()))
+        if self._search.has_claims:  # The loss of a lease reveals an outage, after which others get `REPORT_S`.
+            await _renew_leases(call.worker for call in self._waiting() if call.is_loop)
+        if not await self._search.wait(len(self._seats())):
+            return
         seats = self._seats()
         if await _renew_leases(worker for worker, _ in seats):
             return
@@ -415,7 +416,7 @@ class Dispatcher:
         self._bids, self._claims = [], {}
         if not undo:
             return None
-        request = calls.txn(rpc_pb2.TxnRequest(success=undo[:UNDO_MAX]))
+        request = calls.txn(rpc_pb2.TxnRequest(success=undo[:UNDO_MAX], usesReserve=True))
         return Operation(request.kind, request.request, lambda _: None)
 
     def leave_to_parent(self) -> None:

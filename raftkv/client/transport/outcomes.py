@@ -21,6 +21,7 @@ A call was certainly never processed if `connection.py` had no connection and di
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -29,6 +30,7 @@ from google.protobuf.message import DecodeError
 from raftkv.client.operation import Operation
 from raftkv.client.transport.login import is_about_login
 from raftkv.errors import (
+    NO_SPACE,
     REQUEST_TOO_LARGE,
     TOO_MANY_OPERATIONS,
     UNHEALTHY,
@@ -38,6 +40,7 @@ from raftkv.errors import (
     RequestError,
     request_error,
 )
+from raftkv.net.grpc_messages import GRPC_OVERHEAD_BYTES
 from raftkv.net.grpc_status import End
 from raftkv.pb import store_pb2
 
@@ -59,13 +62,7 @@ _OURS = "raftkv: "
 """Prefix of errors about sessions. Such an error rejects only the last attempt; an earlier one might have been applied.
 """
 
-_SIZE_LIMIT = "a request of up to --max-request-bytes of the servers (default: 1.5 MiB)"
-_LIMITS = {
-    REQUEST_TOO_LARGE: _SIZE_LIMIT,
-    "grpc: received message larger than max": _SIZE_LIMIT,
-    TOO_MANY_OPERATIONS: "up to --max-txn-ops of the servers (default: 128); put_many() splits rows by itself",
-}
-"""Limits that the client adds to the text of an error. Its `message` stays etcd's, which programs compare."""
+_MESSAGE_TOO_LARGE = re.compile(r"grpc: received message larger than max \(\d+ vs\. (\d{1,20})\)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,12 +74,14 @@ class Failure:
         message: the error text.
         outcome: whether a write in this call might have been applied.
         is_by_proxy: whether a proxy has ended the call, not the server.
+        limit: the limit that the request exceeds; 0 unless the server has sent it.
     """
 
     code: Code
     message: str
     outcome: Outcome
     is_by_proxy: bool = field(default=False, compare=False)
+    limit: int = 0
 
     @property
     def is_transient(self) -> bool:
@@ -107,9 +106,22 @@ class Failure:
     def error_of(self, outcome: Outcome) -> RequestError:
         error = request_error(self.code, self.message, outcome=outcome)
         is_refused = self.outcome is Outcome.NOT_APPLIED  # Otherwise, the response was too large.
-        if is_refused and (limit := _LIMITS.get(self.message.partition(" (")[0])):
-            error.args = (f"{self.message}; allowed: {limit}",)
+        if is_refused and (advice := self._advice()):
+            error.args = (f"{self.message}; {advice}",)
         return error
+
+    def _advice(self) -> str:
+        """Return what to add to the text of an error. Its `message` stays etcd's, which programs compare."""
+        if self.message == NO_SPACE:
+            return "let workers empty the queues, delete keys and compact, or raise --quota-backend-bytes"
+        if self.message == TOO_MANY_OPERATIONS:
+            count = self.limit or "default: 128"
+            return f"allowed: up to --max-txn-ops of the servers ({count}); put_many() splits rows by itself"
+        if (found := _MESSAGE_TOO_LARGE.match(self.message)) or self.message == REQUEST_TOO_LARGE:
+            limit = int(found[1]) - GRPC_OVERHEAD_BYTES if found else self.limit
+            size = f"{limit} bytes" if limit > 0 else "default: 1.5 MiB"
+            return f"allowed: a request of up to --max-request-bytes of the servers ({size})"
+        return ""
 
     def _outcome_of(self, operation: Operation[Any]) -> Outcome:
         is_of_this_copy = self.message.startswith(_OURS) or is_about_login(self.message)
@@ -138,7 +150,8 @@ def failure_of(end: End) -> Failure:
 def failure_in_answer(failure: store_pb2.Failure) -> Failure:
     """Interpret an error that a server has reported, with its outcome, for a batch or one of its operations."""
     not_applied = failure.outcome == store_pb2.Failure.NOT_APPLIED
-    return Failure(_code(failure.code), failure.message, Outcome.NOT_APPLIED if not_applied else Outcome.UNKNOWN)
+    outcome = Outcome.NOT_APPLIED if not_applied else Outcome.UNKNOWN
+    return Failure(_code(failure.code), failure.message, outcome, limit=failure.limit)
 
 
 def unreadable(address: str, error: DecodeError) -> Failure:

@@ -238,7 +238,7 @@ class AutoCompaction:
         if not target or not leads:
             return
         try:
-            await self._compact(target)
+            await compact(self._node, target)
         except Compacted:
             log.debug("revision %d is already compacted", target)
         except RequestError as error:  # If a compaction fails, the next check repeats it.
@@ -248,6 +248,7 @@ class AutoCompaction:
             log.info("history before revision %d is compacted", target)
         self._plan.done(self._clock())
 
-    async def _compact(self, revision: int) -> None:
-        command = store_pb2.Command(compaction=rpc_pb2.CompactionRequest(revision=revision))
-        await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
+
+async def compact(node: Node, revision: int) -> None:
+    command = store_pb2.Command(compaction=rpc_pb2.CompactionRequest(revision=revision))
+    await submit_command(node, command, Context(THE_NODE, CHANGE_S))

@@ -79,6 +79,8 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "corruption", check.run()
     yield "corrupt-leader", follow_while_outvoted(node, lambda: machine.records.alarms)
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.capacity)
+    yield "evictable", services.eviction.keep_measuring()
+    yield "eviction", services.eviction.keep_evicting()
 
 
 def _all_connected(parts: Parts) -> bool:

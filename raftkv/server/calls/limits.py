@@ -24,6 +24,8 @@ from raftkv.errors import (
 )
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.server.background.eviction import Eviction
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_readonly
@@ -40,6 +42,8 @@ class Limits:
     txn_ops_max: int
     is_full: Callable[[int], bool] = lambda _: False
     """See `Capacity.is_full`."""
+    has_reserve: Callable[[], bool] = lambda: False
+    eviction: Eviction | None = None
     alarms: Callable[[], Alarms] = tuple
     """Returns the alarms that this node obeys, according to its applied state."""
     is_outvoted: Callable[[], bool] = lambda: False
@@ -56,7 +60,8 @@ class Limits:
                 await node.read(lambda _: None, timeout_s=timeout_s / 2)
 
     def check(self, command: store_pb2.Command, node: Node) -> None:
-        """Raise the same errors as etcd if a command is not allowed.
+        """Raise the same errors as etcd if a command is not allowed. This removes `usesReserve` from the command, because
+        a member of an earlier release would log a repetition of it without that field.
 
         Raises:
             InvalidArgument: the request is malformed or too large.
@@ -66,18 +71,30 @@ class Limits:
         """
         operation = command.WhichOneof("operation")
         validate.check_command(command, self.txn_ops_max)
+        if uses_reserve := operation == "txn" and command.txn.usesReserve:
+            command.txn.usesReserve = False
+            if self.eviction is not None:
+                self.eviction.note_worker()
         size = command.ByteSize()
         self.check_size(size)
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
         if _adds_data(command, operation):
-            self.check_room(node)
+            self.check_room(node, uses_reserve=uses_reserve or operation == "lease_txn")  # Jobs might take locks.
+            if self.eviction is not None and self.eviction.is_near() and not uses_reserve and _is_evictable(command):
+                self.eviction.admit(size)
         elif self.alarms() and not _only_reads(command):
             self.check_sound()
 
     def admits(self, size: int, node: Node) -> bool:
         """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
+        if self.is_evicting():
+            return False
         return size <= self.request_bytes_max and not self.is_full(node.bytes_in_use) and not self.alarms()
+
+    def is_evicting(self) -> bool:
+        """Return whether `check` might refuse evictable data."""
+        return self.eviction is not None and self.eviction.is_near()
 
     def check_size(self, size: int) -> None:
         """Raises InvalidArgument if the command is too large."""
@@ -94,11 +111,11 @@ class Limits:
         if len(longest) > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
 
-    def check_room(self, node: Node) -> None:
+    def check_room(self, node: Node, *, uses_reserve: bool = False) -> None:
         """Check whether a write is allowed to add data to the database.
 
         The leader refuses new data as soon as its database exceeds the limit. It also raises the alarm NOSPACE
-        (`space`), which makes the others refuse.
+        (`space`), which makes the others refuse. An alarm that an operator has raised leaves no reserve.
 
         Raises:
             DataLoss, ResourceExhausted: see `check`.
@@ -107,7 +124,9 @@ class Limits:
         if alarms:  # Usually, there are no alarms, and the check can be skipped.
             self.check_sound()
         if self.is_full(node.bytes_in_use) or (alarms and self._is_on(rpc_pb2.NOSPACE)):
-            raise ResourceExhausted(NO_SPACE)
+            is_excepted = uses_reserve and all(one.by_itself for one in alarms) and self.has_reserve()
+            if not is_excepted:
+                raise ResourceExhausted(NO_SPACE)
 
     def check_sound(self) -> None:
         """Raises DataLoss if the data of a member differs from that of the others; Unavailable if those still serve."""
@@ -122,6 +141,12 @@ def _adds_data(command: store_pb2.Command, operation: str | None) -> bool:
     if operation == "lease_txn":
         return command.lease_txn.grant_ttl > 0 or _txn_puts(command.lease_txn.txn)
     return operation in ("put", "increment") or (operation == "txn" and _txn_puts(command.txn))
+
+
+def _is_evictable(command: store_pb2.Command) -> bool:
+    """Return whether a command only puts evictable keys."""
+    puts = [operation.request_put for operation in command.txn.success] or [command.put]
+    return all(put.lease in EVICTABLE_LEASES for put in puts)
 
 
 def _only_reads(command: store_pb2.Command) -> bool:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 
+from raftkv.net.grpc_messages import GRPC_OVERHEAD_BYTES
 from raftkv.pb import paths
 from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.corruption import binding, outvoted
+from raftkv.server.background.eviction import Eviction
 from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.calls.limits import Limits
@@ -38,7 +40,6 @@ from raftkv.server.services.watch import WatchService
 from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.watch import WatchLimits
 
-GRPC_OVERHEAD_BYTES = 512 * 1024
 HOLD_BASE_S = 5.0
 """A request without a deadline may take this time plus two election timeouts, as in etcd."""
 HOLD_ELECTION_MIN_S = 1.0
@@ -58,10 +59,13 @@ class AllServices:
         self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         gate = self.gate = gate_of(node, machine, config)
         opened.callback(gate.close)
+        self.eviction = Eviction(node, machine, parts.capacity, parts.profiles)
         limits = Limits(
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
             is_full=parts.capacity.is_full,
+            has_reserve=parts.capacity.has_reserve,
+            eviction=self.eviction,
             alarms=lambda: binding(machine.records.alarms, node),
             is_outvoted=lambda: node.raft.node_id in outvoted(machine.records.alarms, node.raft.membership),
             is_undecided=parts.versions.is_undecided,

@@ -14,7 +14,15 @@ from functools import cache, partial
 from typing import Any
 
 from raftkv import wire
-from raftkv.errors import STOPPED, InvalidArgument, Outcome, RequestError, Unavailable
+from raftkv.errors import (
+    REQUEST_TOO_LARGE,
+    STOPPED,
+    TOO_MANY_OPERATIONS,
+    InvalidArgument,
+    Outcome,
+    RequestError,
+    Unavailable,
+)
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
@@ -137,7 +145,7 @@ class StoreService:
             raise
         if self._audit is not None:
             self._audit.note_commands(request.commands, answers, context)
-        return [*_respond(self._node, request, answers), _version_field(self._cluster_version())]
+        return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
 
     def _prepare_compound(self, command: store_pb2.Command) -> None:
         """Keep a command out of the log unless all members can apply it, and settle the TTL of its lease."""
@@ -187,7 +195,7 @@ class StoreService:
             )
         except RequestError as error:
             answers = [error] * count
-        return [*_respond(self._node, request, answers), _version_field(self._cluster_version())]
+        return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
 
     async def _write(
         self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
@@ -310,7 +318,7 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
     return results
 
 
-def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
+def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], limits: Limits) -> list[bytes]:
     """Return the pieces of a serialized BatchResponse. Only the batch has a full header; the header of each answer has
     just the revision. Large answers become separate pieces and are not copied, which works because protobuf merges
     concatenated messages.
@@ -332,6 +340,8 @@ def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]
             slot.put.CopyFrom(answer)
         elif isinstance(answer, RequestError):
             slot.failure.CopyFrom(wire.encode_error(answer))
+            exceeded = {REQUEST_TOO_LARGE: limits.request_bytes_max, TOO_MANY_OPERATIONS: limits.txn_ops_max}
+            slot.failure.limit = exceeded.get(answer.message, 0)
         elif isinstance(answer, bytes):
             slot.range.MergeFromString(answer)
         else:

@@ -124,11 +124,11 @@ class KvService:
 
     def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
         """A faster version of `_checked(put=request)`, which saves 3 µs, a tenth of the time of a put with a lease.
-        Returns None during an alarm, so that the put is processed alone.
+        Returns None if the put might be refused, so that it is processed alone.
         """
         validate.check_put(request)
         self._limits.check_keys(request.key)
-        if self._limits.alarms():
+        if self._limits.alarms() or self._limits.is_evicting():
             return None
         put = request.SerializeToString()
         self._limits.check_size(command_bytes("put", len(put)))
@@ -147,7 +147,7 @@ class KvService:
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
         """Return a command for a txn that writes, or the txn itself if it only reads; None if it might take long."""
-        if is_compare_and_put(request) and _only_gets(request.failure, 1):
+        if is_compare_and_put(request) and _only_gets(request.failure, 1) and not request.usesReserve:
             # This txn is valid. Its general checks would take ten times as long as recognizing it.
             txn = request.SerializeToString()
             commands = command_head("txn", len(txn)) + txn

@@ -461,6 +461,12 @@ class StateMachine:
             lambda: reader.read(self._store, records=records, size=size, previous=previous, may_pass=may_pass),
         )
 
+    def inspect(self, read: Callable[[Store], _T]) -> _T:
+        """Call a function that only reads the store, without any check of permissions."""
+        with lmdb_errors("read"):
+            self._store.begin()
+            return read(self._store)
+
     def keep_history_for(self, reader: ChangeReader | None) -> None:
         """Make compaction keep all changes that `reader` has not read yet. With None, it waits for no reader."""
         self._store.compactor.keep_history_for(reader)

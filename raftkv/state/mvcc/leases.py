@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Final
 from zlib import crc32
 
@@ -129,6 +130,13 @@ class Leases:
         if not self._deadlines.first():  # `iternext` starts at the current entry of the cursor.
             return iter(())
         return (DEADLINE.unpack(key)[1] for key in self._deadlines.iternext(keys=True, values=False))
+
+    def ids_in(self, ids: range) -> Iterator[int]:
+        """Yield the existing IDs of a range that does not cross 0. Meanwhile, no other lease may be read."""
+        packed = (
+            self._records.iternext(keys=True, values=False) if self._records.set_range(LEASE_ID.pack(ids.start)) else ()
+        )
+        return takewhile(ids.__contains__, (LEASE_ID.unpack(key)[0] for key in packed))
 
     def put(self, lease: Lease) -> None:
         """Store a lease, or update the deadline of an existing one."""

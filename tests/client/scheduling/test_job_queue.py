@@ -15,6 +15,7 @@ import pytest
 
 import raftkv
 import raftkv.aio
+import raftkv.testing
 from raftkv.client.coordination import lease_calls, loop_tasks
 from raftkv.client.scheduling.job_store import DIED
 from tests.support import WAIT_S, free_port, wait_for
@@ -522,7 +523,7 @@ def test_invalid_arguments_are_refused(queue_options: Any, put_options: Any, mes
 
 @pytest.mark.parametrize(("size", "job_id"), [(1_800_000, None), (1_800_000, "large"), (3_000_000, None)])
 def test_a_job_that_is_too_large_is_refused_with_the_limit(node: str, name: str, size: int, job_id: str | None) -> None:
-    with raftkv.connect(node) as kv, pytest.raises(raftkv.RequestError, match=r"allowed: .* 1\.5 MiB") as refused:
+    with raftkv.connect(node) as kv, pytest.raises(raftkv.RequestError, match=r"allowed: .*1572864 bytes") as refused:
         kv.queue(name).put(bytes(size), id=job_id, timeout=WAIT_S)
 
     assert "allowed" not in refused.value.message
@@ -536,6 +537,36 @@ def test_create_returns_whether_it_has_added_a_job(kv: raftkv.Client, name: str,
     assert found(queue, "ann").text == "first"
     assert queue.delete("ann")
     assert queue.create("third", id="ann")
+
+
+async def test_a_loop_over_an_empty_queue_requests_no_lease(
+    node: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps = asyncio.Queue[str]()
+
+    async def stop_at(step: str) -> None:
+        steps.put_nowait(step)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("raftkv.client.scheduling.worker.Worker.renew_lease", lambda _: stop_at("lease"))
+    monkeypatch.setattr("raftkv.client.watches.watching.AsyncWatch.next", lambda _, timeout: stop_at("watch"))
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv:
+        waiting = asyncio.ensure_future(anext(aiter(kv.queue(name))))
+        step = await asyncio.wait_for(steps.get(), WAIT_S)
+        waiting.cancel()
+
+    assert step == "watch"
+
+
+@pytest.mark.long
+def test_errors_name_the_limits_that_the_server_was_started_with() -> None:
+    flags = ["--max-request-bytes=100000", "--max-txn-ops=7"]
+    with raftkv.testing.cluster(1, flags=flags) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        for size in (200_000, 3_000_000):
+            with pytest.raises(raftkv.RequestError, match=r"\(100000 bytes\)"):
+                kv.queue("mails").put(bytes(size))
+        with pytest.raises(raftkv.InvalidArgument, match=r"\(7\)"):
+            kv.txn().then(*(kv.op.put(str(number), "") for number in range(8))).commit()
 
 
 def test_a_queue_cannot_be_pickled() -> None:

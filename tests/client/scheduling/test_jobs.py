@@ -356,25 +356,20 @@ def reject_every_other_request(monkeypatch: pytest.MonkeyPatch, message: str) ->
     monkeypatch.setattr(Engine, "perform", reject)
 
 
-async def test_a_worker_waits_for_a_busy_node(endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("refusal", [TOO_MANY_REQUESTS, NO_SPACE])
+async def test_a_worker_waits_for_a_busy_or_full_node(
+    refusal: str, endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
         queue = kv.queue(name, ttl=3600)
         await queue.put("mail")
 
         with monkeypatch.context() as patch:
-            reject_every_other_request(patch, TOO_MANY_REQUESTS)
+            reject_every_other_request(patch, refusal)
             async with await queue.get(timeout=WAIT_S) as job:
                 assert job.attempt == 1
 
         assert await queue.count() == 0
-
-
-async def test_a_worker_reports_a_full_database(endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with raftkv.aio.connect(endpoint) as kv:
-        reject_every_other_request(monkeypatch, NO_SPACE)
-
-        with pytest.raises(raftkv.ResourceExhausted, match="space exceeded"):
-            await kv.queue(name).get(timeout=WAIT_S)
 
 
 async def test_a_waiting_worker_gets_a_job_that_returns_while_another_one_is_finished(endpoint: str, name: str) -> None:

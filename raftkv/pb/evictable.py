@@ -1,0 +1,13 @@
+"""The leases whose keys the servers may evict; see `raftkv.server.background.eviction`.
+
+The ID of a lease is its only mark, so earlier releases, snapshots and backups keep it. These IDs are negative, and all
+others that etcd or raftkv generate are positive.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+EVICTABLE_LEASES: Final = range(-0x6E71C8 << 40, -0x6E71C7 << 40)
+ENDLESS_S: Final = 100 * 365 * 86400
+"""The TTL for evictable keys that do not expire. The leader revokes such a lease if it needs space and has no keys."""
