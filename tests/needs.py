@@ -28,6 +28,7 @@ PACKAGES = {
     "npm": "Debian: npm",
     "nsenter": "Debian: util-linux",
     "openssl": "Debian: openssl",
+    "pg_config": "Debian: postgresql",
     "promtool": "Debian: prometheus",
     "ps": "Debian: procps",
     "strace": "Debian: strace",
