@@ -70,6 +70,7 @@ class Load:
             case SnapshotSlow(node):
                 self._snapshot_waits.found_slow(node, self._loop.time())
             case PeerLost(node):
+                self.pacer.peer_reported(node, 0.0, self._loop.time())
                 self._snapshot_waits.peer_lost(node)
                 self.serving.peer_lost(node)
                 self._stragglers.peer_lost(node, self._loop.time())
@@ -113,8 +114,8 @@ class Load:
     def pace(self, requests: Requests, *, members: int, remote: frozenset[NodeId]) -> PeerLoad | None:
         """Decide how much may be proposed until the next tick. Returns a report for the peers if one is due."""
         now_s = self._loop.time()
-        if waiting := self._snapshot_waits.waiting(now_s, lambda: remote | self._unhelped()):
-            self.pacer.peer_reported(self._raft.node_id, FAR_BEHIND_S, now_s, member=waiting)
+        waiting = self._snapshot_waits.waiting(now_s, lambda: remote | self._unhelped())
+        self.pacer.peer_reported(self._raft.node_id, FAR_BEHIND_S if waiting else 0.0, now_s, member=waiting)
         requests.pace(now_s, members=members)
         self.lags.tick(now_s, backlog_s=self.pacer.backlog_s)
         strain = 0.0 if self._monitor is None else self._monitor.judge.recent_strain
