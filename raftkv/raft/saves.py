@@ -18,10 +18,14 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
+from typing import Final
 
 from raftkv.raft.log import Log
 from raftkv.raft.ready import Ready, Save
 from raftkv.raft.types import HardState, NodeId, SavedMark
+
+COMMIT_SAVE_TICKS: Final = 5
+"""Ticks without a save after which a new commit index gets a save of its own. Raft does not need it on disk."""
 
 
 @dataclass(slots=True)
@@ -37,11 +41,20 @@ class Saves:
     Invariants: `sequence` increases by one per save. `durable_term` never decreases.
     """
 
-    __slots__ = ("_handed_out", "_in_flight", "_last_sequence", "durable_term", "durable_vote", "is_commit_due")
+    __slots__ = (
+        "_handed_out",
+        "_in_flight",
+        "_last_sequence",
+        "_quiet_ticks",
+        "durable_term",
+        "durable_vote",
+        "is_commit_due",
+    )
 
     def __init__(self, durable: HardState) -> None:
         self._in_flight: deque[_InFlight] = deque()
         self._last_sequence = 0
+        self._quiet_ticks = 0
         self._handed_out = durable
         self.is_commit_due = False
         """Whether to save the commit index now, even if there is nothing else to write."""
@@ -51,11 +64,10 @@ class Saves:
     def __len__(self) -> int:
         return len(self._in_flight)
 
-    def tick(self, commit_index: int) -> None:
-        """Schedule a save if the commit index has advanced since the last save. Every save contains the commit index,
-        so this limits saves that contain nothing else to one per tick.
-        """
-        self.is_commit_due = commit_index > self._handed_out.commit_index
+    def tick(self, ticks: int, commit_index: int) -> None:
+        """Schedule a save of a new commit index if writes have paused. Otherwise, the next entry's save contains it."""
+        self._quiet_ticks += ticks
+        self.is_commit_due = self._quiet_ticks >= COMMIT_SAVE_TICKS and commit_index > self._handed_out.commit_index
 
     def take(self, log: Log, term: int, vote: NodeId, ready: Ready) -> Save | None:
         """Return the save for `ready`, or None if it needs none. `messages_after_save` always get a save, even an empty
@@ -68,6 +80,7 @@ class Saves:
             return None
         now = HardState(term, vote, log.commit_index)
         self.is_commit_due = False
+        self._quiet_ticks = 0
         self._handed_out = now
         self._last_sequence += 1
         mark = SavedMark(self._last_sequence, log.last_index, log.last_term, now if now != before else None)

@@ -239,7 +239,7 @@ class State:
     def tick(self, ticks: int) -> None:
         """Advance the timers that run in every role."""
         self._silent_ticks += ticks
-        self.saves.tick(self.log.commit_index)
+        self.saves.tick(ticks, self.log.commit_index)
         self.election_timeout.tick(ticks)
         record = self.tie_breaker
         may_break_tie = record is not None and (self.log.last_term >= record.term or self.node_id in record.half)

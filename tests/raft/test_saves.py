@@ -19,6 +19,7 @@ from raftkv.raft import (
     VoteRequest,
     VoteResponse,
 )
+from raftkv.raft.saves import COMMIT_SAVE_TICKS
 from tests.raft.cluster import cluster, parse_log
 
 
@@ -163,11 +164,12 @@ def test_acknowledgements_of_one_ready_are_merged_into_the_highest() -> None:
     assert ack.match_index == 2
 
 
-def test_a_commit_index_alone_is_saved_at_a_tick_and_needs_no_sync() -> None:
+def test_a_commit_index_alone_is_saved_after_a_pause_and_needs_no_sync() -> None:
     group = cluster(3)
     group[1].step(append(2, 1, (0, 0), "1@1 2@1"))
     group.run_node(1)
     group[1].step(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=2))
+    group[1].tick(COMMIT_SAVE_TICKS - 1)
     assert group[1].ready().save is None
 
     group[1].tick()
@@ -176,6 +178,17 @@ def test_a_commit_index_alone_is_saved_at_a_tick_and_needs_no_sync() -> None:
     assert ready.save is not None
     assert ready.save.hard_state == HardState(1, 0, 2)
     assert not ready.save.must_sync
+
+
+def test_steady_writes_need_no_save_for_the_commit_index_alone() -> None:
+    group = cluster(3)
+    for index in range(1, 10):
+        group[1].step(append(2, 1, (index - 1, min(1, index - 1)), f"{index}@1"))
+        group.run_node(1)
+        group[1].step(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=index))
+        group[1].tick(2)
+
+        assert group[1].ready().save is None
 
 
 def test_committed_entries_are_applied_before_the_own_disk_has_them() -> None:
