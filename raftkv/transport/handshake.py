@@ -15,12 +15,14 @@ from raftkv.version import CLUSTER_VERSION
 
 PROTOCOL_VERSION = 1
 """Value of the field `protocol_version` in every `Hello`: released versions of raftkv refuse any other value."""
-PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 4
+PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 5
 """Lowest and highest version of the peer protocol that this node supports."""
 PACKED_FIELD = 3
 """From this protocol on, a node reads the field `Frame.packed` (`raftkv.transport.packed`)."""
 PACED = 4
 """From this protocol on, a node reads frames in pieces, and takes part in `raftkv.transport.pace`."""
+PACKED_FORWARDING = 5
+"""From this protocol on, a node also reads packed proposals and messages of ReadIndex."""
 
 
 class PeerIdentities(Protocol):

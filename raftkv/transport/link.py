@@ -15,7 +15,7 @@ from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import AppendRequest, Message, ProposeRequest
 from raftkv.raft.types import NodeId
-from raftkv.transport.handshake import PACED, PACKED_FIELD
+from raftkv.transport.handshake import PACED
 from raftkv.transport.pace import Pace
 from raftkv.transport.packed import frame_around, pack
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX, PeerStream
@@ -215,7 +215,7 @@ class PeerLink:
             return _frame_from(self._urgent) if self._urgent else self._next_piece()
         queue = self._urgent or self._bulk
         is_single = len(self._urgent) + len(self._bulk) == 1
-        if is_single and self._protocol >= PACKED_FIELD and (packed := pack(queue[0])) is not None:
+        if is_single and (packed := pack(queue[0], self._protocol)) is not None:
             queue.clear()
             urgent, frame = b"", frame_around(packed)
         else:

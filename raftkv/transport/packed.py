@@ -1,6 +1,6 @@
-"""Fixed layouts for a single append request, heartbeat or response, which travel in the field `Frame.packed`.
+"""Fixed layouts for the frequent messages. A single one travels in the field `Frame.packed`.
 
-The latency of a single write includes encoding and decoding these messages one after the other, which is slow with
+The latency of a single request includes encoding and decoding these messages one after the other, which is slow with
 protobuf's library. A packed message is one byte for its kind, followed by its fields. Sender and receiver are those of
 the stream.
 
@@ -9,6 +9,9 @@ the stream.
     3  append response                   term, prev_index, accepted, match_index, conflict_index, conflict_term
     4  heartbeat                         term, commit_index, read_round, receiver_is_silent
     5  heartbeat response                term, read_round, severity
+    6  ReadIndex request                 term, context
+    7  ReadIndex response                term, context, index, rejected
+    8  one forwarded proposal            term, and then its commands
 
 Numbers are little-endian. The severity has four bytes, other numbers eight, and a boolean one.
 
@@ -27,15 +30,29 @@ from typing import Any, Final
 from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.pb.varint import varint
-from raftkv.raft.messages import AppendRequest, AppendResponse, HeartbeatRequest, HeartbeatResponse, Message
-from raftkv.raft.types import Entry, EntryKind, NodeId
+from raftkv.raft.messages import (
+    AppendRequest,
+    AppendResponse,
+    HeartbeatRequest,
+    HeartbeatResponse,
+    Message,
+    ProposeRequest,
+    ReadIndexRequest,
+    ReadIndexResponse,
+)
+from raftkv.raft.types import Entry, EntryKind, NodeId, Proposal
+from raftkv.transport.handshake import PACKED_FIELD, PACKED_FORWARDING, PROTOCOL_HIGHEST
 from raftkv.wire import COUNTER_MAX, check_append
 
 _EMPTY_APPEND, _APPEND, _APPEND_RESPONSE, _HEARTBEAT, _HEARTBEAT_RESPONSE = range(1, 6)
+_READ, _READ_RESPONSE, _PROPOSAL = range(6, 9)
 _append: Final = Struct("<BQQQQ?")
 _append_response: Final = Struct("<BQQ?QQQ")
 _heartbeat: Final = Struct("<BQQQ?")
 _heartbeat_response: Final = Struct("<BQQI")
+_read: Final = Struct("<BQQ")
+_read_response: Final = Struct("<BQQQ?")
+_proposal: Final = Struct("<BQ")
 _TAG: Final = varint(peer_pb2.Frame.PACKED_FIELD_NUMBER << 3 | 2)
 """The first byte of the field `packed`. Wire type 2 means that a length follows."""
 
@@ -54,8 +71,10 @@ def packed_in(frame: bytes) -> bytes | None:
     return frame if b"\x00" < frame < b"\x08" else None
 
 
-def pack(message: Message) -> bytes | None:
-    """Return the message in its fixed layout, or None if it has none."""
+def pack(message: Message, protocol: int = PROTOCOL_HIGHEST) -> bytes | None:
+    """Return the message in its fixed layout, or None if it has none in the peer's protocol."""
+    if protocol < PACKED_FIELD:
+        return None
     if isinstance(message, AppendRequest):
         return _pack_append(message)
     if isinstance(message, AppendResponse):
@@ -74,6 +93,18 @@ def pack(message: Message) -> bytes | None:
         )
     if isinstance(message, HeartbeatResponse):
         return _heartbeat_response.pack(_HEARTBEAT_RESPONSE, message.term, message.read_round, message.severity)
+    return _pack_forwarding(message) if protocol >= PACKED_FORWARDING else None
+
+
+def _pack_forwarding(message: Message) -> bytes | None:
+    if isinstance(message, ReadIndexRequest) and message.context <= COUNTER_MAX:
+        return _read.pack(_READ, message.term, message.context)
+    if isinstance(message, ReadIndexResponse) and message.context <= COUNTER_MAX:
+        return _read_response.pack(_READ_RESPONSE, message.term, message.context, message.index, message.rejected)
+    if isinstance(message, ProposeRequest) and len(message.proposals) == 1:
+        (proposal,) = message.proposals
+        if proposal.kind is EntryKind.COMMANDS:
+            return _proposal.pack(_PROPOSAL, message.term) + proposal.data
     return None
 
 
@@ -110,6 +141,18 @@ def _unpack(packed: bytes, sender: NodeId, receiver: NodeId) -> Message:
         return HeartbeatRequest(sender, receiver, *_fields(_heartbeat, packed, term_min=1))
     if kind == _HEARTBEAT_RESPONSE:
         return HeartbeatResponse(sender, receiver, *_fields(_heartbeat_response, packed, term_min=0))
+    if kind == _READ:
+        return ReadIndexRequest(sender, receiver, *_fields(_read, packed, term_min=0))
+    if kind == _READ_RESPONSE:
+        return ReadIndexResponse(sender, receiver, *_fields(_read_response, packed, term_min=0))
+    if kind == _PROPOSAL:
+        (term,) = _fields(_proposal, packed[: _proposal.size], term_min=0)
+        return ProposeRequest(sender, receiver, term, (Proposal(packed[_proposal.size :], EntryKind.COMMANDS),))
+    return _unpack_append(packed, sender, receiver)
+
+
+def _unpack_append(packed: bytes, sender: NodeId, receiver: NodeId) -> AppendRequest:
+    kind = packed[0]
     if kind == _EMPTY_APPEND:
         request = AppendRequest(sender, receiver, *_fields(_append, packed, term_min=1))
     elif kind == _APPEND:

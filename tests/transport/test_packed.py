@@ -12,14 +12,29 @@ from raftkv import wire
 from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.raft import Entry, EntryKind
-from raftkv.raft.messages import AppendRequest, AppendResponse, HeartbeatRequest, HeartbeatResponse, TimeoutNow
+from raftkv.raft.messages import (
+    AppendRequest,
+    AppendResponse,
+    HeartbeatRequest,
+    HeartbeatResponse,
+    ProposeRequest,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    TimeoutNow,
+)
+from raftkv.raft.types import Proposal
 from raftkv.transport.packed import frame_around, pack, packed_in, unpack
 
 MAX = wire.COUNTER_MAX
 ENTRY = Entry(8, 3, EntryKind.COMMANDS, b"commands")
 APPEND = AppendRequest(sender=1, receiver=2, term=3, prev_index=7, prev_term=2, commit_index=6, entries=(ENTRY,))
 HEARTBEAT = HeartbeatRequest(sender=1, receiver=2, term=3, commit_index=4, read_round=5, receiver_is_silent=True)
+PROPOSE = ProposeRequest(sender=1, receiver=2, term=3, proposals=(Proposal(b"commands"),))
+READ = ReadIndexRequest(sender=1, receiver=2, term=3, context=MAX)
+READ_RESPONSE = ReadIndexResponse(sender=1, receiver=2, term=3, context=4, index=5)
+FORWARDING = [PROPOSE, READ, READ_RESPONSE, replace(READ_RESPONSE, term=0, index=0, rejected=True)]
 PACKED = [
+    *FORWARDING,
     APPEND,
     replace(APPEND, entries=(replace(ENTRY, data=b""),)),
     replace(APPEND, entries=()),
@@ -48,6 +63,13 @@ def test_a_frame_with_a_packed_message_is_the_same_as_from_protobuf(size):
     assert packed_in(frame) == packed
 
 
+@pytest.mark.parametrize("message", PACKED)
+def test_a_message_is_packed_only_for_a_peer_that_can_read_it(message):
+    protocols = [protocol for protocol in range(1, 6) if pack(message, protocol)]
+
+    assert protocols == ([5] if message in FORWARDING else [3, 4, 5])
+
+
 def test_the_layout_of_a_packed_append_request_does_not_change():
     numbers = b"".join(number.to_bytes(8, "little") for number in (3, 7, 2, 6))
 
@@ -61,8 +83,19 @@ def test_the_layout_of_a_packed_append_request_does_not_change():
         replace(APPEND, entries=(replace(ENTRY, term=2),)),
         replace(APPEND, entries=(Entry(8, 3, EntryKind.NOOP),)),
         TimeoutNow(sender=1, receiver=2, term=3),
+        replace(PROPOSE, proposals=PROPOSE.proposals * 2),
+        replace(READ, context=MAX + 1),
+        replace(READ_RESPONSE, context=MAX + 1),
     ],
-    ids=["two entries", "entry of an earlier term", "entry without commands", "rare message"],
+    ids=[
+        "two entries",
+        "entry of an earlier term",
+        "entry without commands",
+        "rare message",
+        "two proposals",
+        "request with a large context",
+        "response with a large context",
+    ],
 )
 def test_a_message_that_has_no_fixed_layout_is_not_packed(message):
     assert pack(message) is None
@@ -93,6 +126,9 @@ def test_a_frame_that_is_cut_short_is_left_to_protobuf():
     "frame",
     [
         b"\x07",
+        b"\x09",
+        pack(PROPOSE)[:8],
+        pack(replace(READ_RESPONSE, index=MAX + 1)),
         b"\x00\x00",
         pack(APPEND)[:20],
         pack(HEARTBEAT) + b"\x00",
