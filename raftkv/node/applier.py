@@ -330,20 +330,26 @@ class ApplyQueue:
         has_changed = self._machine.members_version != version
         self._early_acks.verify(batches)
         took_s, self._upkeep_s = self._clock() - began + self._upkeep_s, 0.0
-        self._post(Applied(entries[-1].index, batches, has_changed, self._machine.clock, took_s))
-        self._observe()
+        self._observe(Applied(entries[-1].index, batches, has_changed, self._machine.clock, took_s))
 
     def _install(self, path: Path, snapshot: SnapshotMeta) -> None:
         self._machine.install(path, snapshot, is_verified=True)  # The transport has verified it.
-        self._post(Installed(snapshot))
-        self._observe()
+        self._observe(Installed(snapshot))
 
     def _begin_to_observe(self, observer: Observer | None) -> None:
         self._observer = observer
         self._observe()
 
-    def _observe(self) -> None:
-        if self._observer is not None and (seen := self._observer(self._machine)) is not None:
+    def _observe(self, change: Applied | Installed | None = None) -> None:
+        """Post a change together with the observer's result.
+
+        The observer runs first, because each call of LMDB releases the interpreter lock. An event loop that was already
+        awake would take it, find the state in use, and have to wake up a second time.
+        """
+        seen = None if self._observer is None else self._observer(self._machine)
+        if change is not None:
+            self._post(change)
+        if seen is not None:
             self._post(seen)
 
     def _call(self, job: Callable[[StateMachine], Any], done: Callable[[Any], None]) -> None:

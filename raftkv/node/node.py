@@ -85,6 +85,9 @@ log = logging.getLogger("raftkv.node")
 
 T = TypeVar("T")
 
+CALM_LOOK_TICKS = 5
+"""Ticks between two comparisons with the peers while nothing waits on this node."""
+
 ADD_ANEW = (
     "unless it has returned as a new member by itself, run raftkv data set-aside or give it an empty volume, and "
     "start it with --join. If another member was started with --force-new-cluster, this data might have writes that "
@@ -158,6 +161,7 @@ class Node:
         self._hashes = Hashes(self._prepare_hash, failed=lambda error: self.inbox.post(Failed(error)))
         self.lease_clock = LeaseClock(raft, tick_ms=1000 * config.tick_s)
         self._apply_queued_index = raft.applied_index
+        self._ticks_since_look = 0
         self._has_stopped = False
 
     def start(self, *, log_writer: LogPort, transport: TransportPort, applier: ApplierPort, snapshot_dir: Path) -> None:
@@ -419,8 +423,12 @@ class Node:
         self.lease_clock.tick(passed.ticks + passed.missed_ticks)
         self._log.tick()
 
-    def _look_around(self, passed_s: float) -> None:
+    def _look_around(self, ticks: int) -> None:
         """Compare this node with its peers. This follows the events of a tick, which report what was done meanwhile."""
+        self._ticks_since_look += ticks
+        if self._ticks_since_look < CALM_LOOK_TICKS and self._is_calm and self._raft.spare_ticks > 1:
+            return  # The node could have slept through this tick.
+        passed_s, self._ticks_since_look = self._ticks_since_look * self._config.tick_s, 0
         load, peers, applied_index = self.load, self.peers, self._raft.applied_index
         done_index = applied_index if self._applier.given_index > applied_index else self._apply_queued_index
         load.check_serving(passed_s, self._requests, done_index=done_index, round_trip_s=peers.leader_round_trip_s)
@@ -435,13 +443,13 @@ class Node:
             # than computing the sleep time after every event. This does not apply to a leader, which receives several
             # heartbeat responses within one tick even when it is idle.
             return 1
-        if (
-            self.load.needs_every_tick
-            or not self._requests.is_idle
-            or self._applier.given_index != self._raft.applied_index
-        ):
-            return 1
-        return self._raft.spare_ticks
+        return self._raft.spare_ticks if self._is_calm else 1
+
+    @property
+    def _is_calm(self) -> bool:
+        """Whether this node is healthy, and waits for no request, save or entry."""
+        is_applying = self._applier.given_index != self._raft.applied_index
+        return not is_applying and self._requests.is_idle and not self.load.needs_every_tick
 
     def _advance(self) -> None:
         if self._has_stopped:
@@ -456,7 +464,7 @@ class Node:
             while (event := self.inbox.take()) is not None:
                 self._handle(event)
             if passed is not None:
-                self._look_around(passed.ticks * self._config.tick_s)
+                self._look_around(passed.ticks)
             self._requests.propose_queued()
             while self._raft.has_ready():
                 self._carry_out(self._raft.ready())

@@ -486,3 +486,18 @@ def test_nothing_is_committed_after_a_failure_on_the_loop(tmp_path):
 
     assert (machine.applied_index, machine.durable_index) == (1, 0)
     machine.close()
+
+
+def test_the_loop_is_woken_only_after_the_observer_has_read_the_state(tmp_path):
+    machine, events = open_machine(tmp_path, clock=Clock()), []
+    applier = ApplyQueue(machine, events.append, wanted=US)
+    applier.observe(lambda _: JobDone(print, len(events)))
+    applier.work()
+    events.clear()
+
+    applier.apply([batch(1, delete(b"a"))])
+    applier.work()
+
+    assert [type(event) for event in events] == [Applied, JobDone]
+    assert events[1].result == 0
+    machine.close()

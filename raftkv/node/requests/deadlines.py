@@ -58,7 +58,8 @@ class Deadlines:
         # Because of rounding, a timer can fire slightly too early. Without a tolerance for early timers, the requests
         # would not have expired yet, and the timer would be set again at once.
         end = self._loop.time() + GRAIN_S / 2
-        while self._order and self._order[0] * GRAIN_S <= end:
+        # Most groups are empty long before their deadline, and would each wake the event loop for nothing.
+        while self._order and (self._order[0] * GRAIN_S <= end or not self._slots[self._order[0]]):
             for give_up in tuple(self._slots.pop(heappop(self._order)).values()):
                 give_up()
         self._wait()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import cast
 
 import pytest
@@ -13,7 +14,7 @@ YEAR_S = 365 * 24 * 3600.0
 
 
 class Clock:
-    """An event loop whose time a test sets, and whose timers never fire."""
+    """An event loop whose time a test sets, and whose timer it fires."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -22,8 +23,8 @@ class Clock:
     def time(self) -> float:
         return self.now_s
 
-    def call_at(self, when_s: float, *_: object) -> Clock:
-        self.timer_s = when_s
+    def call_at(self, when_s: float, fire: Callable[[], None]) -> Clock:
+        self.timer_s, self.fire = when_s, fire
         return self
 
     def cancel(self) -> None:
@@ -51,3 +52,16 @@ def test_a_request_expires_soon_after_its_timeout(timeout_s: float) -> None:
 
     late_s = clock.timer_s - clock.now_s - timeout_s
     assert -0.02 < late_s < max(1.3, 0.04 * timeout_s)
+
+
+def test_the_timer_skips_the_deadlines_of_requests_that_have_ended() -> None:
+    clock, expired_at = Clock(), []
+    deadlines = Deadlines(cast(asyncio.AbstractEventLoop, clock))
+    groups = [deadlines.add(seconds) for seconds in range(1, 9)]
+    groups[5]["waiting"] = lambda: expired_at.append(clock.now_s)
+
+    for _ in range(2):
+        clock.now_s = clock.timer_s
+        clock.fire()
+
+    assert expired_at == [pytest.approx(6)]
