@@ -77,7 +77,7 @@ LOSSES_WINDOW_S: Final = 30.0
 
 
 class Pacer:
-    """Computes how many bytes this node may propose. Call `update` at every tick, with the time of a monotonic clock.
+    """Computes how many bytes this node may propose. Call `update` regularly, with the time of a monotonic clock.
 
     Attributes:
         allowance_bytes: how much may be proposed now; infinite while there is no limit.

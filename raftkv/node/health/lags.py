@@ -25,7 +25,7 @@ SAMPLES_MAX: Final = 1024
 
 
 class Lags:
-    """Records when entries were committed. Call `tick` at every tick, with the time of a monotonic clock.
+    """Records when entries were committed. Call `tick` regularly, with the time of a monotonic clock.
 
     Attributes:
         applying_s: for how long committed entries wait to be applied on this node.
