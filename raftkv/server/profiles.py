@@ -1,7 +1,7 @@
 """Combines the limits and flags of the voters, so that no single member decides for the cluster.
 
 Every member sends its *profile* to its peers when it connects, and then once a second: its quota, its memory, the room
-on its disk, its flags for compaction, and its wall clock. The leader acts on the values that a quorum of the voters
+on its disk, its flags for upkeep, and its wall clock. The leader acts on the values that a quorum of the voters
 supports. Members without a vote do not count, and a voter that is down counts with its last profile.
 
 Profiles are not in the log, so they need no cluster version. Releases before 0.5 send none.
@@ -33,6 +33,7 @@ def profile_of(config: ServerConfig) -> Profile:
         retention_revisions=config.auto_compaction_revisions or inf,
         limits_history=config.limit_history,
         keeps_history=config.keeps_history,
+        corrupt_check_s=config.corrupt_check_time_s or inf,
         voters=config.voters or 0,
         version_wait_s=config.cluster_version_wait_s,
     )

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.lineage_guard import STILL_SERVE
 from raftkv.storage import PeerRecords
 from tests.history.scripts import by_id, simulate, until
@@ -145,3 +146,25 @@ def test_a_voter_that_can_connect_only_to_the_leader_does_not_delay_a_failover()
         assert cluster.leader()
 
     simulate(script, Layout(5, 5))
+
+
+@pytest.mark.parametrize("with_flag", [1, 2], ids=["the leader", "a quorum"])
+def test_data_is_compared_as_often_as_a_quorum_wants(with_flag, monkeypatch):
+    checks = []
+    monkeypatch.setattr(CorruptionCheck, "check", lambda check: asyncio.sleep(0, checks.append(check)))
+
+    async def script(cluster):
+        for host in cluster.hosts[:with_flag]:
+            await host.stop()
+            host.config = replace(host.config, corrupt_check_time_s=1.0)
+            host.start()
+            await cluster.heal("a restart")
+        leader = cluster.hosts[0 if with_flag == 1 else 2]
+        cluster.leader().program.run(cluster.leader().node.transfer_leadership, leader.node.raft.node_id)
+        await until(lambda: cluster.leader() is leader)
+        checks.clear()
+        await asyncio.sleep(3)
+
+    simulate(script)
+
+    assert bool(checks) == (with_flag == 2)

@@ -117,7 +117,7 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
                 check="alarm",
                 level=Level.CRITICAL,
                 what=f"CORRUPT: the data of {name} differs from the data of the majority",
-                why=f"{name} refuses writes, and its reads can be wrong" if is_alone else "all members refuse writes",
+                why=f"{name} refuses reads and writes" if is_alone else "all members refuse writes",
                 mend=replacement(cluster, node),
             )
 

@@ -9,8 +9,8 @@
 A hash counts as correct if a quorum of the voters has it. If the hashes differ and none has a quorum, every compared
 member gets the alarm. It ends when the member is replaced, has the correct hash in a later round, or is disarmed.
 
-While the voters without an alarm form a quorum, they go on serving, and only the members with an alarm refuse writes.
-These also give up the leadership, so that they send no snapshots. Otherwise, all members refuse writes, as in etcd.
+While the voters without an alarm form a quorum, they go on serving, and only the members with an alarm refuse requests
+(`outvoted.py`). Otherwise, all members refuse writes, as in etcd.
 
 A member is left out of a round if it does not respond, does not apply the revision in time, or has compacted further
 than the leader.
@@ -21,12 +21,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from raftkv.errors import DataLoss, FutureRevision, RequestError
 from raftkv.node import Node
-from raftkv.node.membership.transfer import step_down
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.quorum import has_quorum
@@ -66,10 +65,11 @@ Ask = Callable[[NodeId, int, float], Awaitable[rpc_pb2.HashKVResponse]]
 """Asks a member for the hash of its data at a revision, with a time limit in seconds (RPC HashKV)."""
 
 
-def outvoted(alarms: Alarms, membership: Membership) -> set[NodeId]:
-    """Return the members whose data was found to differ, if the other voters form a quorum."""
+def outvoted(alarms: Alarms, membership: Membership, *, by: Collection[NodeId] | None = None) -> set[NodeId]:
+    """Return the members whose data was found to differ, if the others, or those of them in `by`, form a quorum."""
     found = {one.member for one in alarms if one.kind == rpc_pb2.CORRUPT and one.by_itself}
-    return found if found and membership.voters and has_quorum(membership, set(membership.members) - found) else set()
+    others = set(membership.members if by is None else by) - found
+    return found if found and membership.voters and has_quorum(membership, others) else set()
 
 
 def binding(alarms: Alarms, node: Node) -> Alarms:
@@ -78,14 +78,6 @@ def binding(alarms: Alarms, node: Node) -> Alarms:
         return alarms
     others = outvoted(alarms, node.raft.membership) - {node.raft.node_id}
     return tuple(one for one in alarms if one.kind != rpc_pb2.CORRUPT or one.member not in others)
-
-
-async def follow_while_outvoted(node: Node, alarms: Callable[[], Alarms]) -> None:
-    """Transfer the leadership whenever this node leads although its data is wrong."""
-    while True:
-        await asyncio.sleep(LOOK_S)
-        if node.raft.node_id in outvoted(alarms(), node.raft.membership):
-            await step_down(node, timeout_s=CHANGE_S)
 
 
 def confirmed(findings: Mapping[NodeId, Finding], membership: Membership) -> set[NodeId]:
@@ -112,17 +104,20 @@ def suspects(findings: Mapping[NodeId, Finding], membership: Membership) -> set[
 
 
 class CorruptionCheck:
-    """Compares the members' data while this node is the leader."""
+    """Compares the members' data while this node is the leader. `interval_s` returns infinity for no comparison."""
 
-    def __init__(self, node: Node, *, interval_s: float, ask: Ask) -> None:
+    def __init__(self, node: Node, *, interval_s: Callable[[], float], ask: Ask) -> None:
         self._node = node
         self._interval_s = interval_s
         self._ask = ask
 
     async def run(self) -> None:
         """Compare the members' data regularly until the node stops."""
-        while self._interval_s and not self._node.stopped.done():
-            await asyncio.sleep(self._interval_s)
+        now = asyncio.get_running_loop().time
+        while not self._node.stopped.done():
+            began = now()
+            while (left_s := began + self._interval_s() - now()) > 0:  # noqa: ASYNC110 - the interval can change
+                await asyncio.sleep(min(LOOK_S, left_s))
             if self._node.raft.role is RoleName.LEADER:
                 try:
                     await self.check()

@@ -1,4 +1,8 @@
-"""Stops a member whose data differs from that of a majority, so that it copies the data again."""
+"""Takes a member out of service whose data differs from that of a quorum (`corruption.py`).
+
+It serves no keys, and gives up the leadership, so that it sends no snapshots. With `--auto-rebuild`, it then stops, and
+copies the data again.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +12,22 @@ from contextlib import suppress
 
 from raftkv.errors import DataLostError, RequestError
 from raftkv.node import Node
-from raftkv.pb import rpc_pb2
-from raftkv.raft.quorum import majority
+from raftkv.node.membership.transfer import step_down
 from raftkv.raft.types import NodeId
+from raftkv.server.background.corruption import outvoted
 from raftkv.state.machine.alarms import Alarms
 
 LOOK_S = 1.0
-READ_S = 5.0
+CALL_S = 5.0
+
+
+async def withdraw_while_outvoted(node: Node, alarms: Callable[[], Alarms], withhold: Callable[[bool], None]) -> None:
+    """Regularly tell `withhold` whether this node's data is wrong. If it is, transfer the leadership."""
+    while True:
+        withhold(is_wrong := node.raft.node_id in outvoted(alarms(), node.raft.membership))
+        if is_wrong:
+            await step_down(node, timeout_s=CALL_S)
+        await asyncio.sleep(LOOK_S)
 
 
 async def leave_when_outvoted(
@@ -27,20 +40,13 @@ async def leave_when_outvoted(
     """
 
     def differs() -> bool:
-        others = node.raft.membership.voters.intersection(connected())
-        return is_outvoted(node.raft.node_id, others, alarms(), voters=len(node.raft.membership.voters))
+        return node.raft.node_id in outvoted(alarms(), node.raft.membership, by=connected())
 
     while True:
         if differs():
             with suppress(RequestError):
                 # After a restart, this node might not have applied the entry that cleared the alarm yet.
-                await node.read(lambda _: None, timeout_s=READ_S)
+                await node.read(lambda _: None, timeout_s=CALL_S)
                 if differs():
                     raise DataLostError("the data of this member differs from that of the others")
         await asyncio.sleep(LOOK_S)
-
-
-def is_outvoted(member: NodeId, others: Collection[NodeId], alarms: Alarms, *, voters: int) -> bool:
-    """Return whether `member` has the CORRUPT alarm, and a connected majority of the voters has no such alarm."""
-    suspects = {one.member for one in alarms if one.kind == rpc_pb2.CORRUPT and one.by_itself}
-    return member in suspects and len(set(others) - suspects) >= majority(voters)

@@ -11,9 +11,9 @@ from raftkv.errors import NO_LEADER, Outcome, Unavailable
 from raftkv.pb import paths, rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.server.background.compaction import keep_compacting
-from raftkv.server.background.corruption import CorruptionCheck, follow_while_outvoted
+from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.background.only_voter import confirm_only_voter
-from raftkv.server.background.outvoted import leave_when_outvoted
+from raftkv.server.background.outvoted import leave_when_outvoted, withdraw_while_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
 from raftkv.server.background.settings import set_first
 from raftkv.server.background.space import SpaceAlarm
@@ -75,9 +75,10 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
         ),
     )
     yield "users", services.gate.keep_users_fresh()
-    check = CorruptionCheck(node, interval_s=config.corrupt_check_time_s, ask=partial(_hash_of, parts, services))
+    interval_s = partial(parts.profiles.agreed, lambda one: one.corrupt_check_s)
+    check = CorruptionCheck(node, interval_s=interval_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
-    yield "corrupt-leader", follow_while_outvoted(node, lambda: machine.records.alarms)
+    yield "withdrawal", withdraw_while_outvoted(node, lambda: machine.records.alarms, services.withhold_data)
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.capacity)
     yield "evictable", services.eviction.keep_measuring()
     yield "eviction", services.eviction.keep_evicting()

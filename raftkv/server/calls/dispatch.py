@@ -13,6 +13,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftkv.errors import (
+    CORRUPT,
     NO_LEADER,
     TIMED_OUT,
     Code,
@@ -54,6 +55,9 @@ REFUSABLE = frozenset({paths.PUT, paths.TXN, paths.DELETE_RANGE, paths.LEASE_GRA
 """Methods that are refused under overload. Locks, revocations and compactions free resources, and raftkv's own client
 limits its batches itself, so these only wait for their turn.
 """
+
+DATA_ACCESS = frozenset({Access.BY_KEYS, Access.BY_WATCH, Access.BACKUP})
+"""The methods with these rules return keys, or results that depend on them."""
 
 Serve = Callable[[Any, Context], Awaitable[Any]]
 """Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
@@ -104,6 +108,7 @@ class Services:
         self._serve = serve
         self._default_hold_s = hold_s
         self._patient = patient
+        self._is_data_wrong = False
         self.rpcs: dict[str, Rpc] = {}
         known = [method for service in methods().values() for method in service.values()]
         for method in (*known, *others):
@@ -135,6 +140,14 @@ class Services:
         assert ACCESS[path] is not Access.BY_KEYS, f"{path} has no user whose permissions can be checked"
         return await self._serve[path](request, Context(THE_NODE, timeout_s))
 
+    def withhold_data(self, is_wrong: bool) -> None:
+        """Refuse or allow the methods of `DATA_ACCESS`. Those that show and repair the damage always work."""
+        self._is_data_wrong = is_wrong
+
+    def _check_data(self, access: Access) -> None:
+        if self._is_data_wrong and access in DATA_ACCESS:
+            raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED)
+
     def _admitting(self, counts: MethodCounts) -> Callable[[str], bool]:
         admission = self._node.admission
 
@@ -160,6 +173,7 @@ class Services:
             began = now()
             try:
                 self._check_leader(call)
+                self._check_data(access)
                 if has_audit_log:
                     response = await self._noted(method, parsed(parse, raw), call, hold_s)
                 else:
@@ -214,7 +228,7 @@ class Services:
 
         def gather(raw: bytes, call: PendingCall) -> bool:
             size = len(raw)
-            if size > request_bytes_max or (caller := gate.find(call, access)) is None:
+            if size > request_bytes_max or self._is_data_wrong or (caller := gate.find(call, access)) is None:
                 return False
             try:
                 if call.metadata:
@@ -237,7 +251,11 @@ class Services:
             async with self._long_call(call, method) as context:
                 await serve(requests, call, context)
 
-        return _counted(handle, counts, check=self._gate.check_freshness)
+        def check() -> None:
+            self._gate.check_freshness()
+            self._check_data(ACCESS[method.path])
+
+        return _counted(handle, counts, check=check)
 
     @asynccontextmanager
     async def _long_call(self, call: Call, method: Method, request: Message | None = None) -> AsyncIterator[Context]:
@@ -260,6 +278,7 @@ class Services:
             counts.received += 1
             try:
                 self._check_leader(call)
+                self._check_data(ACCESS[method.path])
                 request = parsed(parse, raw)
                 async with (
                     self._long_call(call, method, request) as context,

@@ -50,7 +50,7 @@ class OpenStreams(Generic[S]):
     ) -> None:
         self._serving = serving
         if serving is not None:
-            serving.subscribe(self._end_all)
+            serving.subscribe(self.end_all)
         self._has_leader = has_leader
         self._per_connection_max = per_connection_max
         self._too_many = too_many
@@ -113,8 +113,8 @@ class OpenStreams(Generic[S]):
     def stop(self) -> None:
         """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""
         self._is_stopping = True
-        self._end_all(STOPPED)
+        self.end_all(STOPPED)
 
-    def _end_all(self, message: str) -> None:
+    def end_all(self, message: str) -> None:
         for stream in list(self._streams):
             stream.end(Unavailable(message, outcome=self._outcome))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 
+from raftkv.errors import CORRUPT
 from raftkv.net.grpc_messages import GRPC_OVERHEAD_BYTES
 from raftkv.pb import paths
 from raftkv.server.auth.authentication import gate_of
@@ -146,6 +147,12 @@ class AllServices:
             hold_s=hold_s,
             others=HEALTH_METHODS,
         )
+
+    def withhold_data(self, is_wrong: bool) -> None:
+        """While this member's data is wrong, send all clients that want keys, events or snapshots to other members."""
+        self.dispatch.withhold_data(is_wrong)
+        if is_wrong:
+            self.watches.end_all(CORRUPT)
 
     async def end_streams(self) -> None:
         """Send clients to other members, and end the streams that clients would otherwise keep open forever."""

@@ -182,6 +182,9 @@ class WatchService:
             self._hub.notify_progress()
             self._work_now()
 
+    def end_all(self, reason: str) -> None:
+        self._streams.end_all(reason)
+
     def stop(self) -> None:
         """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""
         self._streams.stop()

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import pytest
-
 from raftkv.errors import Unavailable
 from raftkv.pb import rpc_pb2
-from raftkv.server.background import corruption
-from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, follow_while_outvoted, suspects
+from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, suspects
+from raftkv.server.background.outvoted import withdraw_while_outvoted
 from raftkv.state.machine.alarms import Alarm
 from tests.node.support import STILL, cluster
 from tests.raft.cluster import voters
@@ -34,7 +32,7 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
             return rpc_pb2.HashKVResponse(header=header, hash=hashes[member])
 
         async def refusing() -> list[int]:
-            await CorruptionCheck(leader.node, interval_s=0, ask=ask).check()
+            await CorruptionCheck(leader.node, interval_s=lambda: 0, ask=ask).check()
             return [number for number, one in members.items() if binding(leader.machine.records.alarms, one.node)]
 
         assert await refusing() == [1, 2, 3]
@@ -42,12 +40,11 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
         assert await refusing() == [3]
 
 
-async def test_a_leader_with_wrong_data_hands_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(corruption, "LOOK_S", 0.01)
+async def test_a_leader_with_wrong_data_hands_over(tmp_path: Path) -> None:
     async with cluster(tmp_path, config=STILL) as members:
         alarms = (Alarm(rpc_pb2.CORRUPT, 1, by_itself=True),)
 
-        following = asyncio.create_task(follow_while_outvoted(members[1].node, lambda: alarms))
+        following = asyncio.create_task(withdraw_while_outvoted(members[1].node, lambda: alarms, lambda _: None))
 
         await eventually(lambda: members[1].raft.leader in (2, 3))
         following.cancel()

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftkv.pb import rpc_pb2
-from raftkv.server.background.outvoted import is_outvoted
+from raftkv.server.background.corruption import outvoted
 from raftkv.state.machine import Alarm
+from tests.raft.cluster import voters
 
 
 def corrupt(*members: int, by_itself: bool = True) -> tuple[Alarm, ...]:
@@ -28,4 +29,4 @@ def corrupt(*members: int, by_itself: bool = True) -> tuple[Alarm, ...]:
 def test_a_member_leaves_only_if_a_majority_has_other_data(
     alarms: tuple[Alarm, ...], others: set[int], leaves: bool
 ) -> None:
-    assert is_outvoted(1, others, alarms, voters=3) is leaves
+    assert (1 in outvoted(alarms, voters(1, 2, 3), by=others)) is leaves

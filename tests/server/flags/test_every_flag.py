@@ -83,7 +83,7 @@ TRIED: dict[str, dict[str, str]] = {
         "test_an_idle_watch_gets_one_progress_notification_per_interval": "--watch-progress-notify-interval",
     },
     "server/services/test_maintenance.py": {
-        "test_a_node_with_different_data_refuses_writes_while_the_others_serve": "--corrupt-check-time",
+        "test_a_node_with_different_data_refuses_requests_while_the_others_serve": "--corrupt-check-time",
         "test_a_node_with_different_data_is_found_and_copies_the_data_of_the_others": "--experimental-corrupt-check-time",
     },
     "server/services/test_watch.py": {

@@ -363,7 +363,7 @@ def test_a_node_with_different_data_is_found_and_copies_the_data_of_the_others()
             api.close()
 
 
-def test_a_node_with_different_data_refuses_writes_while_the_others_serve() -> None:
+def test_a_node_with_different_data_refuses_requests_while_the_others_serve() -> None:
     flags = ("--corrupt-check-time", "1s", "--auto-rebuild=false")
     with LocalCluster.temporary(nodes=3, proxy=False, flags=flags) as cluster:
         cluster.start()
@@ -375,8 +375,7 @@ def test_a_node_with_different_data_refuses_writes_while_the_others_serve() -> N
         falsify_last_write(cluster.data_path("n3") / "state", b"k", b"wrong")
         cluster.start()
         cluster.wait_ready()
-        wait_for(lambda: not isinstance(apis["n3"].get(b"k"), Failed), timeout_s=PATIENCE_S)
-        wrong = apis["n3"].get(b"k").header.member_id
+        wrong = apis["n3"].call("etcdserverpb.Maintenance", "Status", rpc_pb2.StatusRequest()).header.member_id
 
         raised = [(wrong, CORRUPT)]
         wait_for(
@@ -384,9 +383,16 @@ def test_a_node_with_different_data_refuses_writes_while_the_others_serve() -> N
         )
         assert apis["n1"].get(b"k").kvs[0].value == b"right"
         assert alarm(apis["n3"]).alarms
-        assert apis["n3"].put(b"other", b"v") == Failed("UNAVAILABLE", "etcdserver: corrupt cluster")
+        refused, get = Failed("UNAVAILABLE", "etcdserver: corrupt cluster"), rpc_pb2.RangeRequest(key=b"k")
+        assert apis["n3"].put(b"other", b"v") == refused
+        wait_for(lambda: apis["n3"].kv(get) == refused, timeout_s=PATIENCE_S)
+        assert apis["n3"].kv(rpc_pb2.RangeRequest(key=b"k", serializable=True)) == refused
+        assert apis["n3"].kv(rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=get)])) == refused
         assert not isinstance(apis["n1"].put(b"other", b"v"), Failed)
         with raftkv.connect([cluster.endpoint("n3"), cluster.endpoint("n1")], timeout=PATIENCE_S) as kv:
+            with kv.watch("k", revision=1) as events:
+                assert [event.value for event in next(events)] == [b"right"]
+            assert kv.get("k").value == b"right"
             kv.put("other", "through the next member")
 
         removed = rpc_pb2.MemberRemoveRequest(ID=wrong)
