@@ -73,8 +73,6 @@ class ServerConfig:
     listen_peer_urls: tuple[str, ...] = (DEFAULT_PEER_URL,)
     initial_advertise_peer_urls: tuple[str, ...] = ()
     """If these URLs would contain wildcards, the node advertises its URLs in `initial_cluster` instead."""
-    publishes_peer_urls: bool = False
-    """Whether a cluster's only member writes its peer URLs to the member table, as it does after choosing a free port."""
     reachable_host: str = ""
     """Name or address at which other hosts reach this node. It replaces wildcards (0.0.0.0, [::]) in advertised URLs."""
     tls: TlsConfig = field(default_factory=TlsConfig)

@@ -44,7 +44,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.quorum import majority
 from raftkv.server import Server
 from raftkv.startup.facts import has_data
-from raftkv.startup.free_ports import free_ports_chosen
+from raftkv.startup.free_ports import chooses_peer_url, free_ports_chosen
 from raftkv.startup.join import client_to_join
 from raftkv.startup.node_process import run, run_loop
 from raftkv.startup.reachable import is_this_host
@@ -182,7 +182,13 @@ class _Member:
             )
             self._attendance.tell("starting", text=f"joins {', '.join(join)}" if join else "creates a cluster")
         with free_ports_chosen(config) as chosen:
-            await run(chosen, join=",".join(join), accompany=self._accompany, waits_for=self._waits_for)
+            await run(
+                chosen,
+                join=",".join(join),
+                is_url_chosen=chooses_peer_url(config),
+                accompany=self._accompany,
+                waits_for=self._waits_for,
+            )
 
     def _waits_for(self, reason: str) -> None:
         """Tell the workers and the log why the node does not start yet."""

@@ -32,6 +32,7 @@ class Start:
         data_lost: why this member returns as a new member; empty if it does not.
         former_members_s: time to wait for a call from a member of an earlier cluster, before clients are served.
         listened_urls: the member's peer URLs that lead to this node.
+        publishes_peer_urls: whether the cluster's only member writes its new peer URLs to the member table.
         tie_breaker: the cluster's latest record, which might be named only in the log.
     """
 
@@ -39,6 +40,7 @@ class Start:
     data_lost: str
     former_members_s: float
     listened_urls: tuple[str, ...]
+    publishes_peer_urls: bool
     tie_breaker: store_pb2.TieBreaker | None
 
 

@@ -17,9 +17,8 @@ import asyncio
 import logging
 import random
 from contextlib import closing
-from dataclasses import replace
 
-from raftkv.config import DEFAULT_PEER_URL, ServerConfig
+from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, PeerError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.addresses import address_of
@@ -97,13 +96,6 @@ async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: 
         return 0
     finally:
         await record.close()
-
-
-def with_new_address(config: ServerConfig) -> ServerConfig:
-    """Return the settings with which the only member publishes the peer URLs of its flags, unless they are unset."""
-    if config.peer_urls == (DEFAULT_PEER_URL,):
-        return config
-    return replace(config, initial_advertise_peer_urls=config.peer_urls, publishes_peer_urls=True)
 
 
 async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: ClientContext | None) -> None:

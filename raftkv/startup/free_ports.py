@@ -16,8 +16,6 @@ from typing import Any, Final
 from raftkv.config import ServerConfig
 from raftkv.errors import ListenError
 from raftkv.net.addresses import has_port_0, has_wildcard, port_of, with_port
-from raftkv.raft.types import NodeId
-from raftkv.state.machine import MemberTable
 
 _FIELDS: Final = ("listen_client_urls", "listen_client_http_urls", "listen_metrics_urls", "listen_peer_urls")
 
@@ -35,11 +33,14 @@ def free_ports_chosen(config: ServerConfig) -> Iterator[ServerConfig]:
             for name in _FIELDS
             if any(map(has_port_0, urls := getattr(config, name)))
         }
-        if "listen_peer_urls" in chosen and not config.initial_advertise_peer_urls:
-            chosen["publishes_peer_urls"] = True
         if sys.platform != "linux":  # Only Linux lets a server listen on a port that another socket has bound.
             held.close()
         yield replace(config, **chosen)
+
+
+def chooses_peer_url(config: ServerConfig) -> bool:
+    """Whether the peer URLs that these settings advertise depend on a free port."""
+    return any(map(has_port_0, config.listen_peer_urls)) and not config.initial_advertise_peer_urls
 
 
 def _reserved_port(held: ExitStack) -> int:
@@ -56,12 +57,8 @@ def _reserved_port(held: ExitStack) -> int:
     return int(holder.getsockname()[1])
 
 
-def with_known_peer_port(config: ServerConfig, table: MemberTable, node: NodeId) -> ServerConfig:
-    """Return `config` with the peer URLs at which the other members expect this one, if its port was chosen."""
-    member = table.member(node)
-    if not config.publishes_peer_urls or member is None or len(table.members) == 1:
-        return config
-    known = tuple(member.peerURLs)
+def with_known_peer_port(config: ServerConfig, known: tuple[str, ...]) -> ServerConfig:
+    """Return `config` with the peer URLs at which the other members expect this one, instead of chosen ones."""
     wildcard = next(filter(has_wildcard, config.listen_peer_urls), None)
     listened = tuple(dict.fromkeys(with_port(wildcard, port_of(url)) for url in known)) if wildcard else known
-    return replace(config, listen_peer_urls=listened, initial_advertise_peer_urls=known, publishes_peer_urls=False)
+    return replace(config, listen_peer_urls=listened, initial_advertise_peer_urls=known)

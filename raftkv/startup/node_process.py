@@ -58,6 +58,7 @@ async def run(
     config: ServerConfig,
     *,
     join: str = "",
+    is_url_chosen: bool = False,
     accompany: Callable[[Server], Coroutine[Any, Any, None]] | None = None,
     waits_for: Callable[[str], object] = log.warning,
 ) -> None:
@@ -66,6 +67,7 @@ async def run(
     Args:
         config: settings of the node.
         join: client URLs or peer URLs of a cluster to join, if any.
+        is_url_chosen: whether the peer URL has a port that `free_ports` has chosen.
         accompany: coroutine function that runs alongside the node. When it returns, the node stops.
         waits_for: called with the reason if the node waits for other members before it starts.
     """
@@ -93,7 +95,9 @@ async def run(
                     loop.add_signal_handler(number, signalled.set)
                 try:
                     with systemd.starting():
-                        server = await start_server(config, origin, answers=answers_of, data_lost=data_lost)
+                        server = await start_server(
+                            config, origin, answers=answers_of, data_lost=data_lost, is_url_chosen=is_url_chosen
+                        )
                     return await _run_until(signalled, server, join, systemd, accompany)
                 except REPAIRABLE as error:
                     if signalled.is_set():

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
-from raftkv.config import ServerConfig
+from raftkv.config import DEFAULT_PEER_URL, ServerConfig
 from raftkv.errors import StorageError
 from raftkv.server import MakeAnswers, Server
 from raftkv.server.background.publish import with_current_host
@@ -13,7 +14,7 @@ from raftkv.server.membership import removed_error
 from raftkv.server.parts import Start
 from raftkv.startup.bootstrap import Origin, check_owner, correct_first_members, warn_of_other_members
 from raftkv.startup.earlier_cluster import former_members_s
-from raftkv.startup.force_new_cluster import force_new_cluster, with_new_address
+from raftkv.startup.force_new_cluster import force_new_cluster
 from raftkv.startup.free_ports import with_known_peer_port
 from raftkv.startup.own_address import listened_urls, refuse_clone
 from raftkv.storage import DataDir
@@ -22,7 +23,9 @@ from raftkv.storage.refusal import recorded_refusal
 log = logging.getLogger("raftkv.server")
 
 
-async def start_server(config: ServerConfig, origin: Origin, *, answers: MakeAnswers, data_lost: str = "") -> Server:
+async def start_server(
+    config: ServerConfig, origin: Origin, *, answers: MakeAnswers, data_lost: str = "", is_url_chosen: bool = False
+) -> Server:
     """Return a running server, whose cluster might have no leader yet. After a failure, nothing stays open.
 
     Raises:
@@ -35,14 +38,14 @@ async def start_server(config: ServerConfig, origin: Origin, *, answers: MakeAns
         try:
             server = Server(config, answers=answers)
             on_failure.push_async_callback(server.close)
-            await _start(server, origin, data_lost)
+            await _start(server, origin, data_lost, is_url_chosen=is_url_chosen)
         except OSError as error:
             raise StorageError(f"{error.filename or config.data_dir}: {error.strerror or error}") from error
         on_failure.pop_all()
     return server
 
 
-async def _start(server: Server, origin: Origin, data_lost: str) -> None:
+async def _start(server: Server, origin: Origin, data_lost: str, *, is_url_chosen: bool) -> None:
     config, tls = server.config, None if server.peer_tls is None else server.peer_tls.client_context
     data_dir = DataDir.open(config.data_dir, create=origin.identity)
     server.take(data_dir)
@@ -58,18 +61,21 @@ async def _start(server: Server, origin: Origin, data_lost: str) -> None:
     warn_of_other_members(config, identity, table)
     if identity.member_id in applied.removed:
         raise removed_error(data_dir.path, "its log says")
-    config = with_known_peer_port(config, table, identity.member_id)
     own, is_alone = table.member(identity.member_id), len(table.members) == 1
     listed = () if own is None else tuple(own.peerURLs)
+    if is_url_chosen and listed and not is_alone:
+        config = with_known_peer_port(config, listed)
     listened = await listened_urls(config, (*listed, *config.peer_urls))
     await refuse_clone(config, data_dir, table, listened, tls)
-    if config.force_new_cluster and is_alone and set(listed).isdisjoint(listened):
-        config = with_new_address(config)
+    is_elsewhere = set(listed).isdisjoint(listened) and config.peer_urls != (DEFAULT_PEER_URL,)
+    if has_moved := config.force_new_cluster and is_alone and is_elsewhere:
+        config = replace(config, initial_advertise_peer_urls=config.peer_urls)
     config = with_current_host(config, own)
     start = Start(
         is_new=bootstrap is not None,
         data_lost=data_lost,
         listened_urls=listened,
+        publishes_peer_urls=has_moved or (is_url_chosen and is_alone),
         tie_breaker=table.tie_breaker,
         former_members_s=former_members_s(config, has_data=origin.bootstrap is None) if is_alone else 0.0,
     )

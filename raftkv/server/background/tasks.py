@@ -34,7 +34,7 @@ PINNED_LOOK_S = 0.5
 async def publish_member(parts: Parts) -> None:
     """Write this member's name and URLs to the member table."""
     config = parts.config
-    if config.publishes_peer_urls:
+    if parts.start.publishes_peer_urls:
         await publish_peer_urls(parts.node, config.peer_urls)
     await publish(
         parts.node,
