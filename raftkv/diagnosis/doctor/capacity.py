@@ -51,7 +51,7 @@ def _quota(report: NodeReport) -> Iterator[Finding]:
     mend = f"restart {report.name} with --quota-backend-bytes {used}"
     yield Finding(
         check="quota",
-        what=f"{report.name} has a quota of {own >> 20:,} MiB, but the cluster uses {used >> 20:,} MiB",
+        what=f"{report.name} has a quota of {own >> 20:,} MiB, but that of the cluster is {used >> 20:,} MiB",
         why="the largest quota that a quorum of the voters allows counts, so a change of the voters can change it",
         mend=mend if own < used else f"restart the others, one by one, with --quota-backend-bytes {own}; or {mend}",
     )
