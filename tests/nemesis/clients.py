@@ -2,7 +2,7 @@
 
 A client with one node may be using a deposed leader; the others show failover. All of them work on a few small groups
 of keys, so that their operations overlap, and change to another group before a key has had 200 operations. Values are
-unique. A client whose write has an unknown outcome stops, and another takes its place.
+unique, except those of counters. A client whose write has an unknown outcome is replaced.
 
 They run on an event loop in a thread of its own, because injecting faults blocks.
 """
@@ -45,6 +45,8 @@ class Group:
         self.name = name
         self.keys = [f"{name}/{key}" for key in KEYS]
         self.span = {"key": f"{name}/", "end": f"{name}0"}
+        self.counter = f"{name}-count"
+        """Outside of `span`, so that the other keys are also checked by their revisions."""
         self.operations = 0
         self.seen: dict[str, str | None] = dict.fromkeys(self.keys)
 
@@ -175,7 +177,23 @@ class Clients:
         return True
 
     def _menu(self) -> list[tuple[Callable[..., Any], int]]:
-        return [(self._put, 7), (self._get, 7), (self._cas, 3), (self._delete, 2), (self._range, 2), (self._txn, 2)]
+        return [
+            (self._put, 7),
+            (self._get, 7),
+            (self._cas, 3),
+            (self._delete, 2),
+            (self._range, 2),
+            (self._txn, 2),
+            (self._increment, 3),
+        ]
+
+    def _increment(self, kv: aio.AsyncClient, group: Group) -> tuple[str, Result, Any]:
+        args = {"key": group.counter, "by": self._rng.randrange(1, 1000)}
+
+        async def work(timeout: float) -> Result:
+            return {"number": await kv.increment(**args, timeout=timeout)}
+
+        return "increment", args, work
 
     def _put(self, kv: aio.AsyncClient, group: Group) -> tuple[str, Result, Any]:
         key, value, previous = self._rng.choice(group.keys), self._value(), self._rng.random() < 0.3
@@ -272,6 +290,9 @@ class Clients:
             op, args, work = self._range(self._connections["any"], group)
             call = self.recorder.now()
             self.recorder.returned(name, call, op, args, await work(10.0))
+            call = self.recorder.now()
+            count = await self._connections["any"].get(group.counter, timeout=10.0)
+            self.recorder.returned(name, call, "get", {"key": group.counter}, {"item": item_of(count)})
 
     async def _look_up(self, puts: Sequence[Operation]) -> list[str]:
         kv = self._connections["any"]

@@ -119,7 +119,8 @@ def check(operations: Sequence[Operation], *, limits: CheckLimits | None = None,
     counted = {key for group, some in groups if any(one.command.increments for one in some) for key in group.keys}
     others = [normal for normal in normals if counted.isdisjoint(touches[normal.operation.number])]
     if any(normal.operation.revision is not None for normal in others):
-        conflict = check_revisions(others, refused, sole_writer=sole_writer and not counted)
+        other_writes = sum(one.command.writes for one in normals) - sum(one.command.writes for one in others)
+        conflict = check_revisions(others, refused, sole_writer=sole_writer, other_writes=other_writes)
         by_revisions = Judgement.LINEARIZABLE if conflict is None else Judgement.VIOLATION
         text = "\n".join(filter(None, (text, "" if conflict is None else explain_revisions(conflict))))
     return Verdict(

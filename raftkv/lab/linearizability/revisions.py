@@ -41,7 +41,9 @@ class _Write:
     effects: dict[str, str | None] = field(default_factory=dict)
 
 
-def check_revisions(normals: Sequence[Normal], refused: Sequence[Normal] = (), *, sole_writer: bool) -> Conflict | None:
+def check_revisions(
+    normals: Sequence[Normal], refused: Sequence[Normal] = (), *, sole_writer: bool, other_writes: int = 0
+) -> Conflict | None:
     """Return the first contradiction between the revisions of a history, or None if there is none.
 
     Args:
@@ -49,6 +51,7 @@ def check_revisions(normals: Sequence[Normal], refused: Sequence[Normal] = (), *
         refused: operations that were certainly not applied.
         sole_writer: whether no other client wrote to the store. If so, a revision without a known write must
             belong to a write with an unknown outcome.
+        other_writes: number of further writes, to other keys, that might have created a revision.
     """
     oracle = _Oracle(normals, refused)
     found = (
@@ -57,7 +60,7 @@ def check_revisions(normals: Sequence[Normal], refused: Sequence[Normal] = (), *
         for conflict in part
     )
     conflict = next(found, None)
-    return oracle.unowned() if conflict is None and sole_writer else conflict
+    return oracle.unowned(other_writes) if conflict is None and sole_writer else conflict
 
 
 class _Oracle:
@@ -246,13 +249,13 @@ class _Oracle:
         position = bisect_right(revisions, at)
         return (self._writes[revisions[position - 1]].normal,) if position else ()
 
-    def unowned(self) -> Conflict | None:
+    def unowned(self, other_writes: int) -> Conflict | None:
         """Check that each revision without a known write can be attributed to a write whose revision is unknown."""
         if not self._revisions:
             return None
         seen = [_revision_of(normal) for normal in self._told] + self._revisions
         missing = [revision for revision in range(self._revisions[0], max(seen) + 1) if revision not in self._writes]
-        unaccounted = len(self._hidden) + len(self._partial)
+        unaccounted = len(self._hidden) + len(self._partial) + other_writes
         if len(missing) <= unaccounted:
             return None
         listed = ", ".join(map(str, missing[:10])) + (", …" if len(missing) > 10 else "")

@@ -29,3 +29,14 @@ def test_verdict_on_consecutive_increments(steps: list[tuple[int, Any]], is_vali
         history.append(Operation(at, f"c{at}", at, returned, "increment", {"key": "n", "by": by, "least": 0}, result))
 
     assert check(history).judgement is (Judgement.LINEARIZABLE if is_valid else Judgement.VIOLATION)
+
+
+@pytest.mark.parametrize(("revision", "is_valid"), [(4, True), (5, False)])
+def test_an_increment_accounts_for_one_revision(revision: int, is_valid: bool) -> None:
+    history = [
+        Operation(1, "c", 1, 1.5, "put", {"key": "k", "value": "a"}, {"revision": 2}),
+        Operation(2, "c", 2, 2.5, "increment", {"key": "n", "by": 1}, {"number": 1}),
+        Operation(3, "c", 3, 3.5, "put", {"key": "k", "value": "b"}, {"revision": revision}),
+    ]
+
+    assert check(history, sole_writer=True).ok is is_valid
