@@ -176,6 +176,7 @@ class Channel:
         self._target = target
         self._carrier = Connection(self._outgoing.extend, None, Limits(), on_done=lambda: None)
         self._carrier.greet()
+        end = time.monotonic() + timeout_s
         try:
             addresses = _resolved(target, max(lookup_s, timeout_s))
             self._socket, self._would_block, deadline = _connected(target, addresses, tls, time.monotonic() + timeout_s)
@@ -184,7 +185,9 @@ class Channel:
                 if not self.exchange(deadline):
                     self.close()
                     raise self._error or TimeoutError
-        except TimeoutError:
+        except TimeoutError as error:
+            if time.monotonic() < end:
+                _raise_if_interrupt(error)
             raise NotConnected(NO_ANSWER) from None
         except (OSError, ValueError, NotConnected) as error:
             from raftkv.net.connect_reason import reason_of
@@ -261,13 +264,16 @@ class Channel:
                 self._send()
                 received = self._received()
             except OSError as error:
+                _raise_if_interrupt(error)
                 self._lose("the connection broke", error)
                 return False
             if received is not None:
                 self._take(received)
                 # A stopping server waits for the reply to its last ping. The next exchange reports a broken connection.
-                with suppress(OSError):
+                try:
                     self._send()
+                except OSError as error:
+                    _raise_if_interrupt(error)
                 return self._is_open
             now = time.monotonic()
             if deadline is not None and now >= deadline:
@@ -323,6 +329,12 @@ class Channel:
         self.trouble, self._error, self._is_open = trouble, error, False
         self._socket.close()
         self._carrier.lost()
+
+
+def _raise_if_interrupt(error: OSError) -> None:
+    """Handlers of SIGALRM often raise TimeoutError, which is an OSError. Unlike that of a socket, it has no number."""
+    if error.errno is None:
+        raise error
 
 
 def _connected(

@@ -5,10 +5,15 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+import select
+import subprocess
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -19,11 +24,19 @@ import raftkv
 import raftkv.testing
 from raftkv import Outcome
 from raftkv.client.threads import direct_line
+from raftkv.client.transport import batch_stream
+from raftkv.client.transport.batch_stream import answer_in
+from raftkv.client.transport.outcomes import failure_of
 from raftkv.errors import PERMISSION_DENIED, SESSION_EXPIRED, Code
 from raftkv.lab.linearizability.history import Recorder
 from raftkv.lab.linearizability.judge import check
+from raftkv.net.grpc_status import End
 from raftkv.pb import store_pb2
+from tests.certificate_files import Authority
 from tests.client.fakes import FakeStore
+from tests.server.process import servers_in
+from tests.state.auth.signing_in import BOTH, PASSWORD
+from tests.state.auth.test_certificates import with_certificate
 from tests.support import WAIT_S, eventually, wait_for
 
 NewStore = Callable[..., Awaitable[FakeStore]]
@@ -136,34 +149,165 @@ async def test_an_idle_line_is_closed_without_a_further_call(store: FakeStore, m
     await eventually(lambda: len(store.open_streams) == 1)
 
 
+def is_interrupted(call: Callable[[], object], at: int, kind: type[BaseException], within: str) -> bool:
+    """Raise an exception at a point where Python runs signal handlers: as a function begins, or a C function returns."""
+    steps, before, interrupt = itertools.count(), sys.getprofile(), kind()
+
+    def profile(frame: FrameType, event: str, _: Any) -> None:
+        is_ours = frame.f_globals["__name__"].startswith(within) and frame.f_code.co_name[0] != "<"
+        if is_ours and event in ("call", "c_return") and next(steps) == at:
+            raise interrupt
+
+    sys.setprofile(profile)
+    try:
+        call()
+    except kind as error:
+        if error is not interrupt:
+            raise
+        return True
+    finally:
+        sys.setprofile(before)
+    assert next(steps) <= at, "the exception was swallowed"
+    return False
+
+
 @pytest.mark.long
-def test_an_interrupt_in_any_function_of_a_direct_call_leaves_the_client_correct(node: str) -> None:
-    def is_interrupted(at: int) -> bool:
-        steps, before = itertools.count(), sys.gettrace()
-
-        def trace(frame: FrameType, event: str, _: Any) -> Any:
-            is_ours = frame.f_globals["__name__"].startswith("raftkv.") and frame.f_code.co_name[0] != "<"
-            if is_ours and event in ("call", "return") and next(steps) == at:
-                raise KeyboardInterrupt
-            return trace
-
-        operation = raftkv.client.calls.put("interrupted", at)
-        sys.settrace(trace)
-        try:
-            kv.sender.runner.perform(operation, WAIT_S)
-        except KeyboardInterrupt:
-            return True
-        finally:
-            sys.settrace(before)
-        return False
-
+@pytest.mark.parametrize(("kind", "within"), [(KeyboardInterrupt, "raftkv."), (TimeoutError, "raftkv.net.blocking")])
+def test_an_interrupt_at_any_point_of_a_direct_call_leaves_the_client_correct(
+    node: str, kind: type, within: str
+) -> None:
     with raftkv.connect(node, timeout=WAIT_S) as kv:
         for at in itertools.count():
             warm(kv)
-            if not is_interrupted(at):
+            operation = raftkv.client.calls.put("interrupted", at)
+            if not is_interrupted(partial(kv.sender.runner.perform, operation, WAIT_S), at, kind, within):
                 break
             assert kv.put("next", at).revision == kv.require("next").mod_revision
-    assert at > 20
+    assert at > 10
+
+
+@pytest.mark.parametrize("poll", [None, lambda: None], ids=["eventlet", "gevent"])
+def test_calls_use_the_event_loop_if_poll_is_patched(node: str, monkeypatch: pytest.MonkeyPatch, poll: object) -> None:
+    with raftkv.connect(node, timeout=WAIT_S) as kv:
+        warm(kv)
+        monkeypatch.setattr(select, "poll", poll)
+
+        assert not is_direct(lambda: kv.put("patched", ""))
+
+
+async def test_a_line_that_the_server_has_closed_is_replaced(
+    store: FakeStore, client: raftkv.Client, new_store: NewStore
+) -> None:
+    await store.stop()
+    again = await new_store(port=int(store.address.rpartition(":")[2]), sessions={})
+
+    await asyncio.to_thread(client.put, "k", "v")
+
+    assert again.applied == [b"k"]
+    await asyncio.to_thread(warm, client)
+
+
+@pytest.mark.long
+def test_direct_calls_work_with_tls_and_log_in_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ca, password = Authority(tmp_path / "ca"), PASSWORD.format(name="u")
+    cert, key = map(str, ca.issue("no user", hosts=["127.0.0.1"]))
+    with servers_in(tmp_path) as servers:
+        address = f"127.0.0.1:{servers.ports(1)[0]}"
+        tls = ("--cert-file", cert, "--key-file", key, "--trusted-ca-file", str(ca.file), "--client-cert-auth")
+        servers.start("--listen-client-urls", f"https://{address}", *tls, "--auth-token-ttl", "1").ready()
+        kv = raftkv.connect(address, ca_cert=ca.file, cert=cert, key=key, user="u", password=password, timeout=WAIT_S)
+        with closing(with_certificate(ca, address, "root")) as root, kv:
+
+            def change_password() -> None:
+                root.auth("UserChangePassword", name="u", password=password)
+
+            def stay_idle() -> None:
+                monkeypatch.setattr(direct_line, "IDLE_S", 1)
+                threading.Event().wait(2)
+                warm(kv)
+
+            root.add_role("r", (b"w", b"x", BOTH))
+            root.add_user("u", "r")
+            numbers, login = itertools.count(1), kv.sender.access.login
+            kv.put("wide", bytes(300_000))
+            for end_login in (root.switch_on, change_password, stay_idle):
+                warm(kv)
+                token = login.token
+                for _ in range(10):  # Each use renews a token, so its expiry cannot be polled.
+                    end_login()
+                    with kv.lock("watchman", ttl=600):
+                        assert kv.increment("wins") == next(numbers)
+                    if login.token != token:
+                        break
+                assert login.token != token
+            warm(kv)
+            assert kv.require("wide").value == bytes(300_000)
+            for forbidden in (partial(kv.increment, "other"), kv.lock("other").acquire):
+                with pytest.raises(raftkv.PermissionDenied):
+                    forbidden()
+
+
+FORKING = """
+import os, signal, sys, threading, uuid, raftkv
+from raftkv.client.threads import direct_line, runner
+
+direct_line.CALLS_BEFORE, runner.PARK_S = 0, 60
+kv, name = raftkv.connect(sys.argv[1], timeout=60), uuid.uuid4().hex
+
+def count(times):
+    for _ in range(times):
+        with kv.lock(name, ttl=600):
+            kv.put(name + "-copy", kv.increment(name))
+
+thread = threading.Thread(target=count, args=(30,))
+thread.start()
+for _ in range(5):
+    count(2)
+    lock = kv.lock(name + "-parent", ttl=600)
+    lock.acquire()
+    if not (child := os.fork()):
+        signal.alarm(60)
+        was_held = lock.is_held
+        lock.release()
+        count(4)
+        os._exit(was_held)
+    assert os.waitpid(child, 0)[1] == 0 and lock.is_held and kv.exists(lock.key)
+    lock.release()
+thread.join()
+print(kv.get(name).text, kv.get(name + "-copy").text)
+kv.close()
+"""
+
+
+@pytest.mark.long
+def test_direct_calls_and_locks_survive_the_forks_of_another_thread(node: str) -> None:
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING, node]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90, check=False)
+
+    assert (done.stdout, done.stderr) == ("60 60\n", "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("threads", [1, 8])
+def test_increments_are_applied_once_although_responses_are_lost(
+    node: str, monkeypatch: pytest.MonkeyPatch, threads: int
+) -> None:
+    """A seed chooses the lost responses. The client has two names for the node, between which it fails over."""
+    rng, key = random.Random(threads), f"once-{threads}"
+
+    def unreliable_answer(response: Any, address: str) -> Any:
+        lost = failure_of(End(Code.UNAVAILABLE, "the connection broke"))
+        return lost if rng.random() < 0.2 else answer_in(response, address)
+
+    with raftkv.connect([node, node.replace("127.0.0.1", "localhost")], timeout=WAIT_S) as kv:
+        warm(kv)
+        monkeypatch.setattr(direct_line, "answer_in", unreliable_answer)
+        monkeypatch.setattr(batch_stream, "answer_in", unreliable_answer)
+        with ThreadPoolExecutor(threads) as pool:
+            numbers = sorted(pool.map(kv.increment, [key] * 100))
+
+        assert (numbers, kv.require(key).text) == (list(range(1, 101)), "100")
 
 
 @pytest.mark.long

@@ -11,9 +11,12 @@ in, interprets failures, and repeats operations.
 
 from __future__ import annotations
 
+import select
+import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from types import BuiltinFunctionType
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
@@ -22,6 +25,7 @@ from raftkv.client.operation import OPEN_SESSION, SIGNALS_S, Operation, ThreadWa
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, answer_in, failure_of_stream, numbered
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.login import is_over
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall
 from raftkv.client.transport.outcomes import unreadable
 from raftkv.client.transport.session import Session
@@ -67,21 +71,28 @@ class DirectLine:
         """Send an operation to the server of `connection`, and return its response; None if it was not sent."""
         if operation.alone or len(operation.request) > REQUEST_BYTES_MAX or self._access.channels is not None:
             return None
+        if not _has_plain_sockets():
+            return None
         waiter = operation.waiter = ThreadWaiter()
         try:
-            if self._user.setdefault(None, operation) is not operation or not self._prepare(operation, connection):
+            if self._user.setdefault(None, operation) is not operation:
                 return None
-            return self._perform(operation, connection, hand_over)
+            is_ready = not connection.retired and self._prepare(operation, connection)
+            response = self._perform(operation, connection, hand_over) if is_ready else None
+            self._end_turn(operation, connection)  # Not in `finally`, where an interrupt would keep the turn forever.
         except BaseException:
             if self._user.get(None) is operation and not waiter.done():
                 self._session = None
                 self.abort()
+            self._end_turn(operation, connection)
             raise
-        finally:
-            if self._user.get(None) is operation:
-                self._user.clear()
-                if connection.retired:
-                    self.hang_up()
+        return response
+
+    def _end_turn(self, operation: Operation[Any], connection: Connection) -> None:
+        if self._user.get(None) is operation:
+            self._user.clear()
+        if connection.retired:
+            self.hang_up()
 
     @property
     def is_busy(self) -> bool:
@@ -90,10 +101,11 @@ class DirectLine:
     def hang_up(self) -> None:
         """Close the connection, unless it is in use. Its user closes it if the engine's connection is retired."""
         turn = object()
-        if self._user.setdefault(None, turn) is turn:
-            try:
+        try:
+            if self._user.setdefault(None, turn) is turn:
                 self.abort()
-            finally:
+        finally:
+            if self._user.get(None) is turn:
                 self._user.clear()
 
     def _look(self, channel: Channel, connection: Connection) -> None:
@@ -124,8 +136,12 @@ class DirectLine:
             return False
         try:
             self._open(connection, needs_session=needs_session)
-        except (NotConnected, CallEnded, DecodeError, ConfigError):  # The engine reports what affects it, too.
-            self._calls = -CALLS_AFTER_FAILURE
+        except (NotConnected, CallEnded, DecodeError, ConfigError) as error:  # The engine reports what affects it, too.
+            if isinstance(error, CallEnded) and self._access.login is not None and is_over(error.end.message):
+                # The engine would never notice, because its open stream outlives the token.
+                _call_soon(connection, connection.wants_another_login, error.end.message, now)
+            else:
+                self._calls = -CALLS_AFTER_FAILURE
             self.abort()
         return self._is_open(connection)
 
@@ -140,8 +156,7 @@ class DirectLine:
         if self._channel is None:
             self._beside = connection, connection.token
             self._channel = Channel(connection.address, self._access.tls, timeout_s=OPEN_S)
-            with suppress(RuntimeError):  # If the event loop is closed, the connection is retired.
-                connection.loop.call_soon_threadsafe(self._look, self._channel, connection)
+            _call_soon(connection, self._look, self._channel, connection)
             self._stream = self._with_room().begin(paths.BATCHES, metadata=metadata)
             self._stream.read(time.monotonic() + OPEN_S)
         channel = self._with_room()
@@ -200,3 +215,13 @@ class DirectLine:
             return failure_of_stream(ended.end, is_taken=True)
         except DecodeError as error:
             return unreadable(connection.address, error)
+
+
+def _call_soon(connection: Connection, function: Callable[..., object], *arguments: object) -> None:
+    with suppress(RuntimeError):  # If the event loop is closed, the connection is retired.
+        connection.loop.call_soon_threadsafe(function, *arguments)
+
+
+def _has_plain_sockets() -> bool:
+    """Windows and eventlet have no `poll`. That of gevent would run other greenlets in the middle of a call."""
+    return isinstance(getattr(select, "poll", None), BuiltinFunctionType) and socket.socket.__module__ == "socket"
