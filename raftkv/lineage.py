@@ -35,7 +35,7 @@ MARK_BYTES: Final = 8
 TERMS_MAX: Final = 1000
 """A lineage keeps its first term and this number of the latest terms. A claim with all of them has 24 kB."""
 UNKNOWN: Final = 0
-_WRITES: Final = ("put", "delete_range", "txn", "increment", "lease_txn", "lease_revoke", "auth")
+_WRITES: Final = ("put", "delete_range", "txn", "increment", "lock", "lease_revoke", "auth")
 
 
 class Term(NamedTuple):

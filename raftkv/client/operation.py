@@ -48,7 +48,7 @@ TXN_READ: Final = Kind(name="txn", path=paths.TXN, parse=rpc_pb2.TxnResponse.Fro
 RANGE: Final = Kind(name="range", is_batched=True, path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
 # These two exist only in batches, and only if `Engine.has_compound_commands`.
 INCREMENT: Final = Kind(name="increment", is_batched=True, path="", parse=store_pb2.IncrementResponse.FromString)
-LEASE_TXN: Final = Kind(name="lease_txn", is_batched=True, path="", parse=store_pb2.LeaseTxnResponse.FromString)
+LOCK: Final = Kind(name="lock", is_batched=True, path="", parse=store_pb2.LockResponse.FromString)
 LONG_RANGE: Final = Kind(
     name="long_range",
     path=paths.RANGE_STREAM,

@@ -11,7 +11,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lease_txn", "session", "sequence", "settled_below")
+    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "session", "sequence", "settled_below")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
@@ -31,7 +31,7 @@ class Command(_message.Message):
     TOKENS_USED_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
-    LEASE_TXN_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_BELOW_FIELD_NUMBER: _ClassVar[int]
@@ -54,11 +54,11 @@ class Command(_message.Message):
     tokens_used: TokensUsed
     settings: _settings_pb2.SettingsChange
     increment: IncrementRequest
-    lease_txn: LeaseTxnRequest
+    lock: LockRequest
     session: int
     sequence: int
     settled_below: int
-    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lease_txn: _Optional[_Union[LeaseTxnRequest, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
     __slots__ = ("key", "by", "least", "most", "lease", "creates", "lease_if_new", "head_min", "head_max", "tail")
@@ -104,29 +104,29 @@ class IncrementResponse(_message.Message):
     version: int
     def __init__(self, result: _Optional[_Union[IncrementResponse.Result, str]] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ...) -> None: ...
 
-class LeaseTxnRequest(_message.Message):
-    __slots__ = ("txn", "lease", "grant_ttl", "revokes", "then_read")
-    TXN_FIELD_NUMBER: _ClassVar[int]
+class LockRequest(_message.Message):
+    __slots__ = ("prefix", "lease", "grant_ttl", "value", "leaves")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     GRANT_TTL_FIELD_NUMBER: _ClassVar[int]
-    REVOKES_FIELD_NUMBER: _ClassVar[int]
-    THEN_READ_FIELD_NUMBER: _ClassVar[int]
-    txn: _rpc_pb2.TxnRequest
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    LEAVES_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
     lease: int
     grant_ttl: int
-    revokes: bool
-    then_read: _rpc_pb2.RangeRequest
-    def __init__(self, txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., lease: _Optional[int] = ..., grant_ttl: _Optional[int] = ..., revokes: _Optional[bool] = ..., then_read: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ...) -> None: ...
+    value: bytes
+    leaves: bool
+    def __init__(self, prefix: _Optional[bytes] = ..., lease: _Optional[int] = ..., grant_ttl: _Optional[int] = ..., value: _Optional[bytes] = ..., leaves: _Optional[bool] = ...) -> None: ...
 
-class LeaseTxnResponse(_message.Message):
-    __slots__ = ("txn", "ttl", "read")
-    TXN_FIELD_NUMBER: _ClassVar[int]
+class LockResponse(_message.Message):
+    __slots__ = ("create_revision", "ttl", "key_count")
+    CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
-    READ_FIELD_NUMBER: _ClassVar[int]
-    txn: _rpc_pb2.TxnResponse
+    KEY_COUNT_FIELD_NUMBER: _ClassVar[int]
+    create_revision: int
     ttl: int
-    read: _rpc_pb2.RangeResponse
-    def __init__(self, txn: _Optional[_Union[_rpc_pb2.TxnResponse, _Mapping]] = ..., ttl: _Optional[int] = ..., read: _Optional[_Union[_rpc_pb2.RangeResponse, _Mapping]] = ...) -> None: ...
+    key_count: int
+    def __init__(self, create_revision: _Optional[int] = ..., ttl: _Optional[int] = ..., key_count: _Optional[int] = ...) -> None: ...
 
 class SessionRecord(_message.Message):
     __slots__ = ("used_at_ms", "settled_below", "sequences", "checks", "revisions", "answers", "user")
@@ -434,7 +434,7 @@ class BatchResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
 
 class Answer(_message.Message):
-    __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lease_txn")
+    __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lock")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
@@ -442,7 +442,7 @@ class Answer(_message.Message):
     RANGE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
-    LEASE_TXN_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     put: _rpc_pb2.PutResponse
     delete_range: _rpc_pb2.DeleteRangeResponse
     txn: _rpc_pb2.TxnResponse
@@ -450,8 +450,8 @@ class Answer(_message.Message):
     range: _rpc_pb2.RangeResponse
     failure: Failure
     increment: IncrementResponse
-    lease_txn: LeaseTxnResponse
-    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeResponse, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnResponse, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionResponse, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeResponse, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ..., lease_txn: _Optional[_Union[LeaseTxnResponse, _Mapping]] = ...) -> None: ...
+    lock: LockResponse
+    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeResponse, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnResponse, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionResponse, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeResponse, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ..., lock: _Optional[_Union[LockResponse, _Mapping]] = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("code", "message", "outcome", "limit")

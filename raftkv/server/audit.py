@@ -25,6 +25,7 @@ from google.protobuf.message import Message
 
 from raftkv.errors import ConfigError, RequestError
 from raftkv.pb import auth_pb2, paths, rpc_pb2, store_pb2
+from raftkv.pb.key_queue_requests import key_of
 from raftkv.server.calls.context import Context
 
 log = logging.getLogger("raftkv.server")
@@ -66,7 +67,7 @@ _METHODS: Final = {
     "delete_range": paths.DELETE_RANGE,
     "txn": paths.TXN,
     "increment": paths.PUT,
-    "lease_txn": paths.TXN,
+    "lock": paths.TXN,
     "compaction": paths.COMPACT,
     "range": paths.RANGE,
 }
@@ -167,8 +168,9 @@ class AuditLog:
 
 def told(request: Message) -> dict[str, Any]:
     """Return the fields of a request that belong in the audit log."""
-    if isinstance(request, store_pb2.LeaseTxnRequest):
-        return {**told(request.txn), "lease": request.lease, **({"revokes": True} if request.revokes else {})}
+    if isinstance(request, store_pb2.LockRequest):
+        key = _shown(key_of(request.prefix, request.lease))
+        return {"keys": [key], "lease": request.lease, **({"revokes": True} if request.leaves else {})}
     if isinstance(request, rpc_pb2.TxnRequest):
         keys = list(_written(request))
         more = {"keys_written": len(keys)} if len(keys) > KEYS_MAX else {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import index
@@ -13,12 +13,11 @@ from typing import Any, Final
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
-from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
-from raftkv.client.operation import Operation
+from raftkv.client.operation import LOCK, Operation
 from raftkv.client.transaction import Condition
-from raftkv.client.values import KeyValue, RangeResult, TxnResult
+from raftkv.client.values import KeyValue, RangeResult
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, LeaseLost, RequestError
@@ -78,35 +77,49 @@ class KeyQueue:
         """Return whether `item` is the key of a member of this queue."""
         return requests.is_member(self.prefix, item)
 
-    async def enter(self, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
-        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value."""
-        lease_id = lease.id if lease.is_presumed else index(lease)
+    def entering(self, lease: AsyncLease, value: bytes) -> Operation[tuple[QueueEntry | None, int]]:
+        """Return one request that grants a presumed lease, adds its key, and finds out whether it is an owner. Its result
+        is the entry (None if the key existed), and the lease's TTL. Needs `Engine.has_compound_commands`.
+        """
+        lease_id, ttl = (lease.id, lease.ttl) if lease.is_presumed else (index(lease), 0)
+
+        def result(done: store_pb2.LockResponse) -> tuple[QueueEntry | None, int]:
+            key, created = requests.key_of(self.prefix, lease_id), done.create_revision
+            place = QueueEntry(key, created, lease_id, created, 0 < done.key_count <= self._slots)
+            return place if created else None, done.ttl
+
+        request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=value)
+        return Operation(LOCK, request.SerializeToString(), result)
+
+    def leaving(self, place: QueueEntry) -> Operation[bool]:
+        """Like `entering`, for a request that revokes the member's lease. Its result is whether the key existed."""
+        request = store_pb2.LockRequest(prefix=self.prefix, lease=place.lease, leaves=True)
+        return Operation(LOCK, request.SerializeToString(), lambda done: done.create_revision == place.revision)
+
+    async def enter(self, lease: AsyncLease, value: bytes, *, spent_s: float = 0.0) -> tuple[QueueEntry, bytes]:
+        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value.
+
+        `spent_s` is the part of the timeout that an earlier attempt has used.
+        """
+        if lease.is_presumed or self._home.usable().has_compound_commands:
+            place, ttl = await repeated(self._home, lambda: self.entering(lease, value), self._timeout - spent_s)
+            if lease.confirm(ttl):
+                lease.use(self._home.usable())
+            if place is not None:
+                return place, value
+        lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, value)
         key = request.compare[0].key
         while True:
-            done, front = await self._write_and_look(request, lease)
+            done = await repeated(self._home, lambda: calls.txn(request), self._timeout)
             if done.succeeded:
-                place = QueueEntry(key, done.revision, lease_id, done.revision)
-                return replace(place, was_free=any(map(place.is_same, front))), value
+                return QueueEntry(key, done.revision, lease_id, done.revision), value
             (found,) = done.responses
             assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
             assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
             if self.has_member(found.first):
                 return QueueEntry(key, found.first.create_revision, lease_id, done.revision), found.first.value
             await repeated(self._home, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout)
-
-    async def _write_and_look(self, txn: rpc_pb2.TxnRequest, lease: AsyncLease) -> tuple[TxnResult, Sequence[KeyValue]]:
-        """Apply a transaction. If the cluster can, the same request grants a presumed lease, and reads the oldest keys,
-        as many as there can be owners.
-        """
-        if not (lease.is_presumed or self._home.usable().has_compound_commands):
-            return await repeated(self._home, lambda: calls.txn(txn), self._timeout), ()
-        front = requests.oldest(self.prefix, self._slots)
-        ttl = lease.ttl if lease.is_presumed else 0
-        request = store_pb2.LeaseTxnRequest(txn=txn, lease=lease.id, grant_ttl=ttl, then_read=front)
-        done = await repeated(self._home, lambda: lease_calls.txn(request), self._timeout)
-        lease.confirm(done.ttl)
-        return calls.txn_result(done.txn), [calls.key_value(found) for found in done.read.kvs]
 
     async def entered(
         self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
@@ -169,19 +182,18 @@ class KeyQueue:
 
         With `revokes`, which needs `Engine.has_compound_commands`, the same request revokes the key's lease.
         """
-        request = requests.leave(place.key, place.revision, lease=place.lease)
         attempts = 0
 
         def attempt() -> Operation[Any]:
             nonlocal attempts
             attempts += 1
             if revokes:
-                return lease_calls.txn(store_pb2.LeaseTxnRequest(txn=request, lease=place.lease, revokes=True))
-            return calls.txn(request)
+                return self.leaving(place)
+            return calls.txn(requests.leave(place.key, place.revision, lease=place.lease))
 
         done = await repeated(self._home, attempt, timeout)
         # An earlier attempt might have deleted the key, although its response was lost.
-        return (done.txn if revokes else done).succeeded or attempts > 1
+        return (done if revokes else done.succeeded) or attempts > 1
 
     def watch(self, key: bytes | None, *, revision: int) -> AsyncWatch:
         """Watch one key, or all keys of this queue."""

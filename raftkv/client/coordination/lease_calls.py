@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.client.operation import LEASE_TXN, Kind, Operation
-from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.client.operation import Kind, Operation
+from raftkv.pb import paths, rpc_pb2
 
 GRANT: Final = Kind(name="lease_grant", path=paths.LEASE_GRANT, parse=rpc_pb2.LeaseGrantResponse.FromString)
 REVOKE: Final = Kind(name="lease_revoke", path=paths.LEASE_REVOKE, parse=rpc_pb2.LeaseRevokeResponse.FromString)
@@ -44,11 +44,6 @@ def revoke(lease_id: int) -> Operation[None]:
     """Revoke a lease, and delete its keys."""
     request = rpc_pb2.LeaseRevokeRequest(ID=lease_id)
     return Operation(REVOKE, request.SerializeToString(), lambda _: None)
-
-
-def txn(request: store_pb2.LeaseTxnRequest) -> Operation[store_pb2.LeaseTxnResponse]:
-    """Apply a transaction together with the grant or the revocation of a lease."""
-    return Operation(LEASE_TXN, request.SerializeToString(), lambda response: response)
 
 
 def keep_alive(lease_id: int) -> Operation[int]:

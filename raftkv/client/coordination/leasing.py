@@ -186,18 +186,18 @@ class AsyncLease:
         self._home.add(self)
 
     def presume(self) -> None:
-        """Choose the ID of a lease that the caller requests together with a key. The lease can be revoked from now on,
-        since the key might exist even if the request fails. Renewals begin with `confirm`.
+        """Choose the ID of a lease that the caller requests together with a key. The caller must add the lease to the
+        client's tasks, so that it can be revoked: the key might exist even if the request fails.
         """
         self._presumed_at = now()
         self._given = LeaseValidity(new_lease_id(), self._ttl, sent_at=self._presumed_at)
-        self._home.add(self)
 
-    def confirm(self, ttl: int) -> None:
-        """Record the grant of a presumed lease, unless it was given up meanwhile."""
-        if self._presumed_at is not None and not self._is_to_be_revoked and not self._is_client_closed:
-            self._given, self._presumed_at = LeaseValidity(self.id, ttl, sent_at=self._presumed_at), None
-            self.use(self._home.usable())
+    def confirm(self, ttl: int) -> bool:
+        """Record the grant of a presumed lease, unless it was given up. Returns whether `use` can now start renewals."""
+        if self._presumed_at is None or self._is_to_be_revoked or self._is_client_closed:
+            return False
+        self._given, self._presumed_at = LeaseValidity(self.id, ttl, sent_at=self._presumed_at), None
+        return True
 
     async def _undo(self, granting: asyncio.Future[int], lease_id: int) -> None:
         """Revoke a lease whose caller was cancelled while it was being granted."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -42,6 +43,7 @@ class Ownership:
         self._queue = queue
         self._lease = lease
         self._on_lost = on_lost
+        self._watch_at = time.monotonic() + WATCH_AFTER_S
         self._end: str | None = None
         """Why the ownership has ended; None while it lasts, or if only the end of the lease has ended it."""
         self._listeners: set[Callable[[], None]] = set()
@@ -68,11 +70,11 @@ class Ownership:
 
     def begin(self) -> None:
         """Start the ownership. Call this method on the client's event loop."""
-        self._lease.listen(self._lease_ended)
         self._home.add(self)
+        self._lease.listen(self._lease_ended)
 
     def end(self, why: str) -> None:
-        """End the ownership, but not the lease. Call this on the client's event loop."""
+        """End the ownership, but not the lease. After `begin`, call this on the client's event loop."""
         self._stop()
         if self._end is None:
             self._end = why
@@ -116,7 +118,7 @@ class Ownership:
         """Do nothing after a fork, because a lock or election ends together with its lease."""
 
     async def _watch(self) -> None:
-        await asyncio.sleep(WATCH_AFTER_S)
+        await asyncio.sleep(self._watch_at - time.monotonic())
         try:
             await self._queue.deleted(self.place)
         except RequestError:

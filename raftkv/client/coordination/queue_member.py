@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import math
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, ClassVar, Final
@@ -201,8 +201,11 @@ class AsyncQueueMember:
                 self.require()
             except LeaseLost as error:
                 lost = error
+        await self._finish_turn(self._release(RELEASE_S), lost, is_quiet=is_quiet)
+
+    async def _finish_turn(self, releasing: Awaitable[bool], lost: LeaseLost | None, *, is_quiet: bool) -> None:
         try:
-            was_there = await self._release(RELEASE_S)
+            was_there = await releasing
         except RequestError as error:
             # If no server answers, and only this object uses the lease, the lease soon expires, and its key is deleted.
             # A lease that the caller has created continues, however, and the key remains in the queue.
@@ -217,7 +220,14 @@ class AsyncQueueMember:
     # Waiting in the queue ---------------------------------------------------------------------------------------------
 
     async def _stand(
-        self, value: bytes, wait: float | None, otherwise: str, *, caller: Caller, is_patient: bool = True
+        self,
+        value: bytes,
+        wait: float | None,
+        otherwise: str,
+        *,
+        caller: Caller,
+        is_patient: bool = True,
+        spent_s: float = 0.0,
     ) -> bool:
         """Enter the queue, and wait for the first place.
 
@@ -227,6 +237,7 @@ class AsyncQueueMember:
             otherwise: error text if `wait` runs out.
             caller: the thread or task that wants to be the owner.
             is_patient: if False, return False at once when another member is first.
+            spent_s: the part of `wait` that has passed.
         """
         other = self._turn.member()
         if other is not None and other is not self and other.is_in_hands_of(caller):
@@ -237,10 +248,10 @@ class AsyncQueueMember:
             return False
         engine = self._home.usable()
         number = 0
-        limit = asyncio.timeout(wait)
+        limit = asyncio.timeout(None if wait is None else wait - spent_s)
         try:
             async with limit:
-                number = await self._turn.take(caller, lambda: self._hold is None or self._hold.is_over)
+                number = await self._turn.take(caller, self._is_turn_over)
                 self._turn_number, self._is_ours = number, False
                 self._turn.member = weakref.ref(self)
                 is_ours = await self._come_first(value, is_patient=is_patient)
@@ -274,13 +285,14 @@ class AsyncQueueMember:
             return False
         if self._lends is None and not lease.is_granted and self._home.usable().has_compound_commands:
             lease.presume()
+            self._home.add(lease)
         await lease.start()
         await self._delete_left_behind(self._timeout)
         first: QueueEntry | None = None
         has_entered = False
         while first is None:  # Enter the queue again if another client has deleted the key.
             self._place = None
-            self._entering = asyncio.ensure_future(self._queue.enter(lease, value))
+            self._entering = asyncio.ensure_future(self._enter(lease, value))
             try:
                 entered = asyncio.shield(self._entering)
                 place, current = await (entered if lease.is_presumed else lease.while_ours(entered))
@@ -301,6 +313,12 @@ class AsyncQueueMember:
         self._hold.begin()
         self._is_ours = True
         return True
+
+    def _enter(self, lease: AsyncLease, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
+        return self._queue.enter(lease, value)
+
+    def _is_turn_over(self) -> bool:
+        return self._hold is None or self._hold.is_over
 
     def _was_lost(self) -> None:
         if self._lends is None and not self._lease.validity.is_over:
@@ -344,7 +362,7 @@ class AsyncQueueMember:
                     if entering is not None and lease.is_presumed:  # The revocation must not overtake the grant.
                         lease.stop_renewing("it was released")
                         if not entering.done():
-                            await asyncio.wait((entering,))
+                            await asyncio.gather(entering, return_exceptions=True)
                     await lease.release()
                     return True
                 return await self._leave_with_lease(owned.place, lease, timeout)

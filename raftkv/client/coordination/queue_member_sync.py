@@ -46,8 +46,12 @@ class QueueMember(Generic[Inner]):
     def require(self) -> None:
         self._inner.require()
 
-    def _stand(self, standing: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine that waits in the queue. An interrupted thread leaves the queue before it raises."""
+    def _stand(
+        self, standing: Callable[[], Coroutine[Any, Any, T]], attempt: Callable[[], T | None] = lambda: None
+    ) -> T:
+        """Run a coroutine that waits in the queue, unless `attempt` has a result on this thread. An interrupted thread
+        leaves the queue before it raises.
+        """
         tasks: list[asyncio.Task[Any] | None] = [None]
 
         async def stand() -> T:
@@ -56,7 +60,7 @@ class QueueMember(Generic[Inner]):
 
         caller = threading.current_thread()
         try:
-            return self._runner.run_anew(lambda _: stand())
+            return attempt() or self._runner.run_anew(lambda _: stand())
         except RequestError:
             raise
         except BaseException:  # Signal handlers can raise any exception.
@@ -67,7 +71,10 @@ class QueueMember(Generic[Inner]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if self._inner.leave_block(threading.current_thread()) and not self._runner.is_closed:
-            self._runner.run_anew(lambda _: self._inner.end_turn(is_quiet=error is not None))
+            self._end_turn(is_quiet=error is not None)
+
+    def _end_turn(self, *, is_quiet: bool) -> None:
+        self._runner.run_anew(lambda _: self._inner.end_turn(is_quiet=is_quiet))
 
     __reduce__ = stays_here
 

@@ -10,11 +10,11 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Generic, TypeVar
 
-from raftkv.client.calls import Key
+from raftkv.client.calls import Key, range_page
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_turn import Caller, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
-from raftkv.client.coordination.loop_tasks import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
 from raftkv.pb import key_queue_requests as requests
@@ -91,6 +91,10 @@ class SlotQueue(KeyQueue):
         return len(_earlier(members, place)) < self._slots
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
+        # Unlike a listing, this search is cached by the server, and lets it answer the next `enter` by itself.
+        oldest = await repeated(self._home, lambda: range_page(requests.oldest(self.prefix, self._slots)), math.inf)
+        if any(map(place.is_same, oldest.items)):
+            return replace(place, seen_at=oldest.revision)
         while True:
             revision, members = await self._members(math.inf)
             if not any(place.is_same(member) for member in members):

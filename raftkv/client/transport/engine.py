@@ -99,7 +99,7 @@ class Engine:
 
     @property
     def has_compound_commands(self) -> bool:
-        """Whether the current server is known to accept `INCREMENT` and `LEASE_TXN`. Can be read on any thread."""
+        """Whether the current server is known to accept `INCREMENT` and `LOCK`. Can be read on any thread."""
         current = self._pool.current
         if current is None or not current.is_ready:
             return False

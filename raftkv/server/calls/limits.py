@@ -80,7 +80,7 @@ class Limits:
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
         if _adds_data(command, operation):
-            self.check_room(node, uses_reserve=uses_reserve or operation == "lease_txn")  # Jobs might take locks.
+            self.check_room(node, uses_reserve=uses_reserve or operation == "lock")  # Jobs might take locks.
             if self.eviction is not None and self.eviction.is_near() and not uses_reserve and _is_evictable(command):
                 self.eviction.admit(size)
         elif self.alarms() and not _only_reads(command):
@@ -138,8 +138,8 @@ class Limits:
 
 
 def _adds_data(command: store_pb2.Command, operation: str | None) -> bool:
-    if operation == "lease_txn":
-        return command.lease_txn.grant_ttl > 0 or _txn_puts(command.lease_txn.txn)
+    if operation == "lock":
+        return not command.lock.leaves
     return operation in ("put", "increment") or (operation == "txn" and _txn_puts(command.txn))
 
 

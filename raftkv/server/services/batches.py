@@ -51,6 +51,8 @@ JOB_GETS_MAX = 256
 """Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
+LOCK_WEIGHT = 8
+"""Cost of entering or leaving the queue of a lock, in plain puts."""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
@@ -114,7 +116,7 @@ class StoreService:
         for position, command in enumerate(request.commands):
             try:
                 self._limits.check(command, self._node)
-                if command.WhichOneof("operation") in ("increment", "lease_txn"):
+                if command.WhichOneof("operation") in ("increment", "lock"):
                     self._prepare_compound(command)
             except RequestError as error:
                 answers[position] = error
@@ -136,8 +138,6 @@ class StoreService:
                 await work[0]  # Most batches contain only one kind of operation, and need no additional task.
             else:
                 await asyncio.gather(*work)
-            if writes:
-                await self._read_after_writes(request, answers, context, room)
         except asyncio.CancelledError:
             if self._audit is not None:  # The client has disconnected, but its writes might be applied nevertheless.
                 results = [asyncio.CancelledError() if answer is None else answer for answer in answers]
@@ -151,29 +151,8 @@ class StoreService:
         """Keep a command out of the log unless all members can apply it, and settle the TTL of its lease."""
         if self._cluster_version() < COMPOUND_COMMANDS:
             raise Unavailable(VERSION_TOO_LOW, outcome=Outcome.NOT_APPLIED)
-        if command.lease_txn.grant_ttl:
-            command.lease_txn.grant_ttl = granted_ttl_s(command.lease_txn.grant_ttl, min_s=self._min_ttl_s)
-
-    async def _read_after_writes(
-        self, request: store_pb2.BatchRequest, answers: list[Any], context: Context, room: Allowance
-    ) -> None:
-        """Add the ranges `then_read` to their responses. A local read is linearizable here, because this node has
-        applied an entry that it proposed after the request had arrived.
-        """
-        waiting = [
-            (answer, store_pb2.Command(range=request.commands[position].lease_txn.then_read))
-            for position, answer in enumerate(answers)
-            if isinstance(answer, store_pb2.LeaseTxnResponse)
-            and request.commands[position].lease_txn.HasField("then_read")
-        ]
-        if not waiting:
-            return
-        reads = store_pb2.BatchRequest(commands=[command for _, command in waiting])
-        found: list[Any] = [None] * len(waiting)
-        await self._read(reads, list(range(len(found))), found, context, room, self._node.read_local)
-        for (answer, _), response in zip(waiting, found, strict=True):
-            if isinstance(response, bytes):
-                answer.read.MergeFromString(response)
+        if command.lock.grant_ttl:
+            command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
 
     async def open_session(self, request: store_pb2.OpenSessionRequest, context: Context) -> Any:
         """Open a client session, in which a write is applied only once, even if the client sends it several times."""
@@ -290,8 +269,8 @@ def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tu
     for end, position in enumerate(positions):
         command = request.commands[position]
         more = txn_weight(command.txn) if command.HasField("txn") else 1
-        if command.HasField("lease_txn"):
-            more += txn_weight(command.lease_txn.txn)
+        if command.HasField("lock"):
+            more = LOCK_WEIGHT
         if weight and weight + more > BATCH_COMMANDS_MAX:
             yield positions[start:end], weight
             start, weight = end, 0

@@ -14,6 +14,7 @@ from typing import Final
 
 from raftkv.errors import PERMISSION_DENIED, PermissionDenied
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.key_queue_requests import end_of, key_of
 from raftkv.state.auth.caller import Caller
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import Rights, UserTable
@@ -91,11 +92,10 @@ def check_increment(rights: Rights, request: store_pb2.IncrementRequest, lease_i
     check_put(rights, put, lease_is_in)
 
 
-def check_lease_txn(rights: Rights, request: store_pb2.LeaseTxnRequest, lease_is_in: LeaseIsIn) -> None:
-    """The range `then_read` is checked when it is read."""
-    check_txn(rights, request.txn, lease_is_in)
-    if request.revokes:
-        check_lease(rights, request.lease, lease_is_in)
+def check_lock(rights: Rights, request: store_pb2.LockRequest, lease_is_in: LeaseIsIn) -> None:
+    """A lock needs the permissions to read its queue, and to put its key with its lease."""
+    check_range(rights, request.prefix, end_of(request.prefix))
+    check_put(rights, rpc_pb2.PutRequest(key=key_of(request.prefix, request.lease), lease=request.lease), lease_is_in)
 
 
 Judge = Callable[[Rights, store_pb2.Command, LeaseIsIn], None]
@@ -106,7 +106,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "delete_range": lambda rights, command, _: check_delete_range(rights, command.delete_range),
         "txn": lambda rights, command, lease_is_in: check_txn(rights, command.txn, lease_is_in),
         "increment": lambda rights, command, lease_is_in: check_increment(rights, command.increment, lease_is_in),
-        "lease_txn": lambda rights, command, lease_is_in: check_lease_txn(rights, command.lease_txn, lease_is_in),
+        "lock": lambda rights, command, lease_is_in: check_lock(rights, command.lock, lease_is_in),
         "range": lambda rights, command, _: check_range(rights, command.range.key, command.range.range_end),
         "compaction": lambda rights, _, __: require_root(rights),
         "member_update": lambda rights, _, __: require_root(rights),

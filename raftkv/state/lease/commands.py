@@ -27,13 +27,21 @@ def grant(store: Store, request: rpc_pb2.LeaseGrantRequest, *, entry_term: int =
     leases = store.leases
     if leases.exists(request.ID):
         raise FailedPrecondition(LEASE_EXISTS)
-    leases.put(Lease(request.ID, request.TTL, _deadline_ms(leases.clock_ms, request.TTL)))
+    begin(store, request.ID, request.TTL)
     if request.countsStops:
         _add_pending(leases.expiries, request, entry_term)
     elif request.grantedAtMs > 0:
         _add_expiry(leases.expiries, request, entry_term)
-    store.mark_dirty()
     return rpc_pb2.LeaseGrantResponse(header=_header(store), ID=request.ID, TTL=request.TTL)
+
+
+def begin(store: Store, lease_id: int, ttl_s: int) -> Lease:
+    """Store a lease whose TTL starts now."""
+    leases = store.leases
+    lease = Lease(lease_id, ttl_s, _deadline_ms(leases.clock_ms, ttl_s))
+    leases.put(lease)
+    store.mark_dirty()
+    return lease
 
 
 def _add_pending(expiries: Expiries, request: rpc_pb2.LeaseGrantRequest, term: int) -> None:
@@ -77,7 +85,7 @@ def revoke(store: Store, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRe
     lease = store.leases.get(request.ID)
     if lease is None:
         raise NotFound(LEASE_NOT_FOUND)
-    _end(store, lease)
+    end(store, lease)
     return rpc_pb2.LeaseRevokeResponse(header=_header(store))
 
 
@@ -133,17 +141,20 @@ def _end_due(store: Store, last_revision: int) -> None:
         lease = store.leases.next_due()
         if lease is None or 0 < last_revision <= store.revision:
             return
-        expired = _end(store, lease)
+        expired = end(store, lease)
         store.operation_counts.expired += expired
         keys += expired
         if keys >= KEYS_DELETED_MAX:
             return
 
 
-def _end(store: Store, lease: Lease) -> int:
+def end(store: Store, lease: Lease) -> int:
     """Delete a lease, and all keys that are attached to it. Returns the number of deleted keys."""
     keys = store.leases.keys(lease.id)
-    store.delete_all(keys, zip(keys, repeat(lease.id)))
+    if len(keys) == 1:
+        store.delete(keys[0], lease.id)
+    else:
+        store.delete_all(keys, zip(keys, repeat(lease.id)))
     store.end_write()
     store.operation_counts.deletes += len(keys)
     store.operation_counts.txns += len(keys) > 1

@@ -8,7 +8,7 @@ from raftkv.errors import CorruptionError, RequestError
 from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
 from raftkv.state.lease import commands as lease_commands
-from raftkv.state.machine.compound import increment, lease_txn_in_steps
+from raftkv.state.machine.compound import increment, lock
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.reading import read_range
 from raftkv.state.mvcc.responses import LargeResponse
@@ -28,7 +28,7 @@ Answer = (
     | rpc_pb2.LeaseKeepAliveResponse
     | store_pb2.OpenSessionResponse
     | store_pb2.IncrementResponse
-    | store_pb2.LeaseTxnResponse
+    | store_pb2.LockResponse
     | rpc_pb2.AlarmResponse
     | rpc_pb2.StatusResponse
     | rpc_pb2.AuthStatusResponse
@@ -82,8 +82,8 @@ def apply_command(
                 return (yield from commands.txn_in_steps(store, command.txn, wanted=wanted, work=work, answers=answers))
             case "increment":
                 return increment(store, command.increment)
-            case "lease_txn":
-                return (yield from lease_txn_in_steps(store, command.lease_txn, work=work, answers=answers))
+            case "lock":
+                return lock(store, command.lock)
             case "compaction":
                 return commands.compact(store, command.compaction, wanted=wanted)
             case "range":

@@ -17,6 +17,7 @@ from raftkv.state.auth.judging import check_command
 from raftkv.state.lease.commands import advance
 from raftkv.state.machine import alarms, settings
 from raftkv.state.machine.answers import Answer, AppliedBatch, apply_command
+from raftkv.state.machine.compound import queue_length
 from raftkv.state.machine.members import MemberTable, after_change, published, updated, with_roles
 from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts, PutResponses, is_plain, plain_puts, put_response
 from raftkv.state.machine.records import Records, check_version, write_members, write_version
@@ -32,7 +33,7 @@ OPERATIONS_PER_STEP = 500
 """A batch pauses between two commands once its txns have had this many operations (about 10 ms), so that short reads
 can run.
 """
-_ONCE = frozenset({"put", "delete_range", "txn", "increment", "lease_txn"})
+_ONCE = frozenset({"put", "delete_range", "txn", "increment", "lock"})
 """Kinds of commands that are applied exactly once in a client session. Other kinds ignore the session."""
 
 
@@ -111,6 +112,8 @@ class Application:
                 operations_done = 0
                 yield
             if is_wanted:
+                if isinstance(answer, store_pb2.LockResponse) and not command.lock.leaves:
+                    answer.key_count = queue_length(store, command.lock, answer.create_revision)
                 answers.append(_need(answer))
         return AppliedBatch(sequence, answers) if is_wanted else None
 

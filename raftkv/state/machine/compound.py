@@ -5,20 +5,22 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftkv.errors import Outcome, RequestError
+from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
+from raftkv.pb.key_queue_requests import end_of, key_of
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.mvcc import commands
-from raftkv.state.mvcc.responses import LargeResponse
-from raftkv.state.mvcc.steps import Steps
+from raftkv.state.mvcc.schema import VERSION
+from raftkv.state.mvcc.selection import select_slice
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,20}")
 """`int` accepts more, but its limits depend on the interpreter, and all members must agree."""
 VALUE_BYTES_MAX: Final = 256
 """A larger value is not a counter. This bounds the work of an increment, and the response that its session stores."""
 _OTHER_FIELDS_BYTES_MAX: Final = 64
+COUNTED_KEYS_MAX: Final = 64
+"""A queue with more keys, including deleted ones, is not read while an entry is applied. Its client reads it instead."""
 
 
 def increment(store: Store, request: store_pb2.IncrementRequest) -> store_pb2.IncrementResponse:
@@ -63,27 +65,43 @@ def _is_allowed(number: int, request: store_pb2.IncrementRequest) -> bool:
     return not is_too_low and not (request.HasField("most") and number > request.most)
 
 
-def lease_txn_in_steps(
-    store: Store, request: store_pb2.LeaseTxnRequest, *, work: Allowance, answers: Allowance
-) -> Steps[store_pb2.LeaseTxnResponse]:
-    """Grant a lease unless it exists, apply a txn, and revoke the lease, as far as the request asks for this.
+def lock(store: Store, request: store_pb2.LockRequest) -> store_pb2.LockResponse:
+    """Grant a lease and create its key in a queue, unless they exist, or revoke this lease.
 
     Raises:
-        RequestError: see `commands.txn_in_steps`. A txn that was not applied leaves no new lease behind.
+        NotFound: the key needs a lease that neither exists nor is to be granted.
     """
-    is_new = request.grant_ttl > 0 and not store.leases.exists(request.lease)
-    if is_new:
-        lease_commands.grant(store, rpc_pb2.LeaseGrantRequest(ID=request.lease, TTL=request.grant_ttl))
-    revocation = rpc_pb2.LeaseRevokeRequest(ID=request.lease)
-    try:
-        done = yield from commands.txn_in_steps(store, request.txn, wanted=True, work=work, answers=answers)
-    except RequestError as error:
-        if is_new and error.outcome is Outcome.NOT_APPLIED:
-            lease_commands.revoke(store, revocation)
-        raise
-    if isinstance(done, LargeResponse):
-        done = rpc_pb2.TxnResponse.FromString(b"".join(done.parts))
-    lease = store.leases.get(request.lease)
-    if request.revokes and lease is not None:
-        lease_commands.revoke(store, revocation)
-    return store_pb2.LeaseTxnResponse(txn=done, ttl=0 if lease is None else lease.ttl_s)
+    lease_id = request.lease
+    key, lease = key_of(request.prefix, lease_id), store.leases.get(lease_id)
+    if request.leaves:
+        created = _created_on(store, key, lease_id)
+        if lease is not None:
+            lease_commands.end(store, lease)
+        return store_pb2.LockResponse(create_revision=created)
+    if lease is None:
+        if request.grant_ttl <= 0:
+            raise NotFound(LEASE_NOT_FOUND)
+        lease = lease_commands.begin(store, lease_id, request.grant_ttl)
+    if store.latest(key) is not None:
+        return store_pb2.LockResponse(ttl=lease.ttl_s)
+    store.put(key, request.value, lease_id)
+    return store_pb2.LockResponse(create_revision=store.end_write(), ttl=lease.ttl_s)
+
+
+def queue_length(store: Store, request: store_pb2.LockRequest, created: int) -> int:
+    """Return `LockResponse.key_count`. It depends on this node's caches, so no session may store it."""
+    prefix, orders = request.prefix, store.creation_orders
+    if not created or _created_on(store, key_of(prefix, request.lease), request.lease) != created:
+        return 0  # The response to a repeated request can name a key that was deleted since.
+    if count := orders.child_count(prefix):
+        return count
+    piece, rest = select_slice(store, prefix, end_of(prefix), store.revision, COUNTED_KEYS_MAX)
+    return orders.count_children(prefix, piece.keys) if rest is None else 0
+
+
+def _created_on(store: Store, key: bytes, lease_id: int) -> int:
+    """Return the create revision of a key; 0 unless it is attached to this lease."""
+    if (packed := store.latest(key)) is None:
+        return 0
+    _, _, created, _, lease, _ = VERSION.unpack(packed)
+    return int(created) if lease == lease_id else 0

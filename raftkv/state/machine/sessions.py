@@ -345,11 +345,12 @@ def _check_of(command: store_pb2.Command) -> int:
     """
     if command.HasField("put"):
         return check_of_put(command.put.key, command.put.value)
+    if command.HasField("lock"):  # Without the TTL, because members can have different minimums.
+        lock = command.lock
+        return zlib.crc32(b"%b%x %d" % (lock.prefix, lock.lease, lock.leaves))
     plain = store_pb2.Command()
     plain.CopyFrom(command)
     plain.ClearField("settled_below")
-    if plain.HasField("lease_txn"):
-        plain.lease_txn.ClearField("grant_ttl")  # Members can have different minimum TTLs.
     return zlib.crc32(plain.SerializeToString(deterministic=True))
 
 

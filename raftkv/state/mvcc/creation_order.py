@@ -8,14 +8,20 @@ Each member of the queue behind a lock asks for the last key that was created be
 The first such search in a long range caches the keys of this range, and later writes keep the cache current. Like
 `key_blocks`, it is computed from the index, never stored, and emptied when the state is loaded again. It can differ
 between nodes, so the result of a log entry must not depend on it.
+
+A free lock needs only the number of *children* of its prefix: the keys below it without a further slash. A write finds
+this number with one lookup, so it is cached for many more queues.
 """
 
 from __future__ import annotations
 
 import weakref
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
+
+from raftkv.pb.key_queue_requests import end_of
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
 RANGE_KEYS_MIN: Final = 100
 """A range with fewer keys is not cached, because reading it from the index takes no longer. Deleted keys count,
@@ -27,6 +33,8 @@ KEYS_MAX: Final = 50_000
 """Maximum number of keys in all cached ranges: about 10 MB. Beyond it, the least recently read ranges are dropped."""
 RANGES_MAX: Final = 16
 """Maximum number of cached ranges. It is low, because every write must check each of them."""
+PREFIXES_MAX: Final = 4096
+"""Maximum number of prefixes whose children are counted. Beyond it, the least recently read one is dropped."""
 DELETIONS_MAX: Final = 100
 """After a deletion of more keys, the affected ranges are dropped, because reading them again is faster."""
 
@@ -65,6 +73,9 @@ class CreationOrder:
 
     def __len__(self) -> int:
         return len(self._revisions)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._revisions)
 
     def add(self, keys: Iterable[Created]) -> None:
         """Add existing keys, which a read of this range has found in the index."""
@@ -110,6 +121,7 @@ class CreationOrders:
 
     def __init__(self) -> None:
         self._unread_changes = 0
+        self._child_counts: dict[bytes, int] = {}
         self._complete: dict[Range, CreationOrder] = {}
         """Ranges whose keys are all in the cache, with the most recently read one last."""
         self._incomplete: dict[Range, weakref.ref[CreationOrder]] = {}
@@ -117,11 +129,30 @@ class CreationOrders:
         """
 
     def __len__(self) -> int:
-        return len(self._complete) + len(self._incomplete)
+        return len(self._complete) + len(self._incomplete) + len(self._child_counts)
 
     def clear(self) -> None:
         self._complete.clear()
         self._incomplete.clear()
+        self._child_counts.clear()
+
+    def child_count(self, prefix: bytes) -> int | None:
+        """Return the number of children of a prefix, or None if it is not cached."""
+        self._unread_changes = 0
+        if (count := self._child_counts.pop(prefix, None)) is not None:
+            self._child_counts[prefix] = count
+        elif (order := self._complete.get((prefix, end_of(prefix)))) is not None:
+            count = self.count_children(prefix, order)
+        return count
+
+    def count_children(self, prefix: bytes, keys: Iterable[bytes]) -> int:
+        """Cache and return the number of children of a prefix, given all its current keys."""
+        counts, count = self._child_counts, sum(key.find(b"/", len(prefix)) < 0 for key in keys)
+        if len(prefix) <= KEY_BYTES_MAX:
+            counts[prefix] = count
+        if len(counts) > PREFIXES_MAX:
+            del counts[next(iter(counts))]
+        return count
 
     def find(self, range_: Range) -> CreationOrder | None:
         """Return a cached range, or None if it is missing or incomplete."""
@@ -148,6 +179,9 @@ class CreationOrders:
         if known is None or known() is not order:
             return  # During this read, the cache was emptied, or many keys of the range were deleted.
         del self._incomplete[range_]
+        start, end = range_
+        if start.endswith(b"/") and end == end_of(start) and len(order) <= KEYS_MAX:
+            self.count_children(start, order)
         if RANGE_KEYS_MIN - deleted_count <= len(order) <= KEYS_MAX:
             order.complete()
             self._complete[range_] = order
@@ -158,6 +192,11 @@ class CreationOrders:
         self._unread_changes += 1
         if self._unread_changes == UNREAD_CHANGES_MAX:
             self._complete = {one: order for one, order in self._complete.items() if len(order) >= RANGE_KEYS_MIN}
+            self._child_counts.clear()
+        if (parent := key[: key.rfind(b"/") + 1]) in self._child_counts:
+            self._child_counts[parent] += 1 if created else -1
+        if not (self._complete or self._incomplete):
+            return
         incomplete = ((range_, order) for range_, known in self._incomplete.items() if (order := known()) is not None)
         for (start, end), order in (*self._complete.items(), *incomplete):
             if start <= key < end:
@@ -175,6 +214,8 @@ class CreationOrders:
                 self.change(key, 0)
             return
         first, last = keys[0], keys[-1]
+        for prefix in [one for one in self._child_counts if first[: len(one)] <= one <= last]:
+            del self._child_counts[prefix]
         for ranges in (self._complete, self._incomplete):
             for start, end in [one for one in ranges if one[0] <= last and first < one[1]]:
                 del ranges[start, end]

@@ -102,22 +102,13 @@ def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) ->
         case "increment":
             if not command.increment.key:
                 raise InvalidArgument(KEY_NOT_PROVIDED)
-        case "lease_txn":
-            _check_lease_txn(command, max_txn_ops)
+        case "lock":
+            if not command.lock.lease or not command.lock.prefix.endswith(b"/"):
+                raise InvalidArgument("raftkv: a lock needs the ID of a lease, and a prefix that ends with a slash")
         case "compaction":
             pass
         case _:
             raise InvalidArgument(KEY_NOT_FOUND)  # etcd returns this error for an empty operation in a txn.
-
-
-def _check_lease_txn(command: store_pb2.Command, max_txn_ops: int) -> None:
-    """Only within a session do all members spend the same on responses, and therefore get the same errors."""
-    request = command.lease_txn
-    if not request.lease or not command.session:
-        raise InvalidArgument("raftkv: a lease_txn needs the ID of a lease, and a session")
-    check_txn(request.txn, max_txn_ops)
-    if request.HasField("then_read"):
-        check_range(request.then_read)
 
 
 @dataclass(slots=True)

@@ -119,7 +119,8 @@ def test_an_increment_needs_both_permissions_for_its_key_and_that_for_its_lease(
     assert not any(may(table, Command(increment={"key": b"mine", name: 7})) for name in ("lease", "lease_if_new"))
 
 
-def test_a_lease_txn_needs_the_permissions_of_its_txn_and_its_revocation(table: UserTable) -> None:
-    assert may(table, Command(lease_txn={"lease": 8, "revokes": True}))
-    assert not may(table, Command(lease_txn={"lease": 7, "revokes": True}))
-    assert not may(table, Command(lease_txn={"lease": 8, "txn": {"success": [{"request_put": {"key": b"read"}}]}}))
+def test_a_lock_needs_the_permissions_for_its_queue_and_its_lease(table: UserTable) -> None:
+    for leaves in (False, True):
+        assert may(table, Command(lock={"prefix": b"p/", "lease": 8, "leaves": leaves}))
+        assert not may(table, Command(lock={"prefix": b"p/", "lease": 7, "leaves": leaves}))
+        assert not may(table, Command(lock={"prefix": b"q/", "lease": 8, "leaves": leaves}))

@@ -1,7 +1,8 @@
-"""Increments, and txns that grant or revoke a lease."""
+"""Increments, and the command of locks."""
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -9,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from raftkv.errors import InvalidArgument, NotFound
+from raftkv.errors import NotFound
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
-from raftkv.pb.store_pb2 import Command, IncrementRequest, IncrementResponse, LeaseTxnRequest
+from raftkv.pb.store_pb2 import Command, IncrementRequest, IncrementResponse
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.replay import replay_entries
 from tests.state.machine.support import apply, batch, open_machine, put
@@ -76,22 +77,56 @@ def test_a_replay_can_end_between_two_increments_of_an_entry(machine: StateMachi
     assert stored(machine) == [b"3"]
 
 
-def test_a_repeated_lease_txn_is_recognized_at_a_member_with_another_minimum_ttl(machine: StateMachine) -> None:
-    session, enter = opened(machine), requests.enter(b"lock/", 7, b"")
-    copies = [
-        numbered(Command(lease_txn=LeaseTxnRequest(txn=enter, lease=7, grant_ttl=ttl)), session, 1) for ttl in (2, 5)
-    ]
-
-    first, again = apply(machine, *copies)
-
-    assert (first.txn.succeeded, first.ttl, again) == (True, 2, first)
+def lock(lease: int, **fields: Any) -> Command:
+    return Command(lock={"prefix": b"q/", "lease": lease, "grant_ttl": 5, **fields})
 
 
-def test_a_refused_txn_leaves_no_new_lease(machine: StateMachine) -> None:
-    txn = rpc_pb2.TxnRequest(success=[{"request_put": {"key": b"missing", "ignore_value": True}}])
+def test_a_repeated_lock_is_recognized_at_a_member_with_another_minimum_ttl(machine: StateMachine) -> None:
+    session = opened(machine)
 
-    answers = apply(
-        machine, Command(lease_txn=LeaseTxnRequest(txn=txn, lease=7, grant_ttl=5)), increment(creates=True, lease=7)
-    )
+    first, again = apply(machine, *(numbered(lock(7, grant_ttl=ttl), session, 1) for ttl in (2, 5)))
 
-    assert [type(answer) for answer in answers] == [InvalidArgument, NotFound]
+    assert (first.key_count, first.ttl, again) == (1, 2, first)
+
+
+def test_a_repeated_lock_whose_key_is_gone_is_not_reported_as_free(machine: StateMachine) -> None:
+    command = numbered(lock(7), opened(machine), 1)
+
+    first, *_, again = apply(machine, command, lock(7, leaves=True), lock(8), command)
+
+    assert (first.key_count, again.key_count) == (1, 0)
+
+
+def test_a_lock_without_a_grant_needs_an_existing_lease(machine: StateMachine) -> None:
+    assert isinstance(apply(machine, lock(7, grant_ttl=0))[0], NotFound)
+
+
+def test_leaving_a_queue_deletes_all_keys_of_the_lease_in_one_revision(machine: StateMachine) -> None:
+    """A restore can stop only between two commands."""
+    entered, _, left = apply(machine, lock(7), increment(creates=True, lease=7), lock(7, leaves=True))
+
+    assert (left.create_revision, stored(machine)) == (entered.create_revision, [])
+    assert machine.revision == entered.create_revision + 2
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_length_of_a_queue_is_exact_or_known_after_one_search(machine: StateMachine, seed: int) -> None:
+    rng, prefixes = random.Random(seed), (b"q/", b"q/5/", b"r/")
+    for lease in range(1000, 1120, 2):
+        prefix, other = rng.choices(prefixes, k=2)
+        changes = (
+            [put(other + b"%d" % number, b"") for number in range(rng.choice((1, 110)))],
+            [
+                Command(
+                    delete_range={"key": other + rng.choice((b"", b"10")), "range_end": rng.choice((b"q0", b"r/98"))}
+                )
+            ],
+            [lock(rng.randrange(1000, lease + 1), leaves=True)],
+        )
+        *_, answer = apply(machine, *rng.choice(changes), lock(lease, prefix=prefix))
+        if not answer.key_count:
+            machine.range(requests.oldest(prefix, 1))
+            (answer,) = apply(machine, lock(lease + 1, prefix=prefix))
+
+        found = machine.range(rpc_pb2.RangeRequest(key=prefix, range_end=requests.end_of(prefix)))
+        assert answer.key_count == sum(b"/" not in item.key[len(prefix) :] for item in found.kvs)
