@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
+
+import raftkv
+from tests.support import WAIT_S
 
 FORKING = """
 import ctypes, os, signal, sys, time, uuid, raftkv
@@ -31,6 +36,22 @@ for _ in range(30):
 print(os.waitpid(child, 0)[1], kv.get(name).text, kv.exists(lock.key))
 kv.close()
 """
+
+
+@pytest.mark.parametrize("has_master", [True, False])
+def test_background_work_before_uwsgi_forks_names_lazy_apps(
+    node: str, has_master: bool, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    uwsgi = SimpleNamespace(opt={}, masterpid=os.getpid if has_master else int, worker_id=int, numproc=2)
+    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
+    with raftkv.connect(node, timeout=WAIT_S) as kv:
+        with pytest.raises(raftkv.ConfigError, match="--lazy-apps"):
+            kv.every("10000d", repr, name="uwsgi")
+        with kv.mirror("uwsgi/"):
+            assert "--lazy-apps" in caplog.text
+
+        uwsgi.opt["py-call-uwsgi-fork-hooks"] = True
+        kv.every("10000d", repr, name="uwsgi")
 
 
 @pytest.mark.long

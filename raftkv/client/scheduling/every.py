@@ -63,6 +63,7 @@ from raftkv.client.scheduling.running import (
     ending_forked_children,
 )
 from raftkv.client.sending import BlockingSender, SendingClient, take_error
+from raftkv.client.threads.forks import UWSGI_ADVICE, forks_without_hooks
 from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
@@ -549,6 +550,8 @@ class Schedule(PeriodicJob, Closing):
         if inspect.iscoroutinefunction(job):
             raise ConfigError(f"{job!r} is asynchronous, and needs a client from raftkv.aio.connect")
         assert isinstance(client.sender, BlockingSender), f"{client.sender!r} does not block"
+        if forks_without_hooks():
+            raise ConfigError(f"a schedule {UWSGI_ADVICE}")
         if client.sender.runner.is_closed:
             raise closed_error()
         super().__init__(client, period, job, **options)

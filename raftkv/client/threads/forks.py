@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from raftkv.net.lookup import THREAD_NAME
 
 GONE_S: Final = 2.0
 LOOKUP_S: Final = 30.0
+UWSGI_ADVICE: Final = "in uWSGI's master process can make its workers hang; start uWSGI with --lazy-apps"
 
 
 class Parkable(Protocol):
@@ -21,6 +23,17 @@ class Parkable(Protocol):
     def park(self) -> None: ...
     def resume(self) -> None: ...
     def resume_in_child(self) -> None: ...
+
+
+def forks_without_hooks() -> bool:
+    """Return whether uWSGI will fork this process without stopping its threads. If one of them runs Python code at that
+    moment, the child waits for the interpreter's lock for ever.
+    """
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if not hasattr(uwsgi, "masterpid") or "py-call-uwsgi-fork-hooks" in uwsgi.opt:
+        return False
+    master = uwsgi.masterpid()
+    return bool(master == os.getpid() if master else uwsgi.worker_id() == 0 and uwsgi.numproc > 1)
 
 
 def wait_until_gone(thread: threading.Thread) -> None:

@@ -13,6 +13,7 @@ import asyncio
 import atexit
 import concurrent.futures.thread  # noqa: F401 - see `park_during_forks` below
 import contextlib
+import logging
 import os
 import threading
 import time
@@ -27,7 +28,7 @@ from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.direct_line import DirectLine
-from raftkv.client.threads.forks import park_during_forks
+from raftkv.client.threads.forks import UWSGI_ADVICE, forks_without_hooks, park_during_forks
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer
 from raftkv.client.transport.engine import Engine, closed_error, unanswered_error
@@ -294,6 +295,8 @@ class Runner:
 
     def add(self, user: LoopTask) -> None:
         """Run a task now, and again after every fork of this process. Call this method on the event loop."""
+        if not self._users and forks_without_hooks():
+            logging.getLogger("raftkv.client").warning("a lease, lock, mirror or job %s", UWSGI_ADVICE)
         self._users.add(user)
         user.use(self.usable())
 

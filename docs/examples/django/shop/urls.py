@@ -36,10 +36,11 @@ def visits(request: HttpRequest) -> HttpResponse:
 @require_POST
 def order(request: HttpRequest) -> HttpResponse:
     """An order is confirmed only when its task is stored."""
+    text = request.body.decode(errors="replace")  # uWSGI resets the connection if a body stays unread.
     try:
         if not limiter.hit(ORDERS, request.META["REMOTE_ADDR"]):
             return HttpResponse("Too many orders.", status=429)
-        return HttpResponse(place_order.enqueue(request.body.decode(errors="replace")).id, status=202)
+        return HttpResponse(place_order.enqueue(text).id, status=202)
     except raftkv.RequestError:
         return HttpResponse("The order could not be confirmed.", status=503)
 
