@@ -292,3 +292,20 @@ def test_the_children_of_a_task_end_as_outside_a_worker(configure: Configure, no
     run_worker(node, attempts=1, ttl=600)
 
     assert [backend.get_result(result.id).return_value for result in results] == [[45, 0, -15]] * 5
+
+
+def test_a_worker_with_a_hanging_task_prints_the_error_that_ends_it(
+    configure: Configure, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    configure()
+    module = "raftkv.adapters.django.management.commands.raftkv_worker"
+    monkeypatch.setattr(f"{module}.TaskThreads.hung", lambda _: 1)
+    monkeypatch.setattr(f"{module}.TaskThreads.serve", lambda *_: 1 / 0)
+    for name in ("_stop_at_signals", "logging.shutdown", "multiprocessing.active_children"):
+        monkeypatch.setattr(f"{module}.{name}", lambda *_: [])
+    monkeypatch.setattr(os, "_exit", sys.exit)
+
+    with pytest.raises(SystemExit, match="1"):
+        sys.modules[module].Command().run_from_argv(["manage.py", "raftkv_worker", "--skip-checks"])
+
+    assert "ZeroDivisionError" in capsys.readouterr().err

@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 import threading
+import traceback
 from argparse import ArgumentParser
 from collections.abc import Callable
 from typing import Any, Final
@@ -37,6 +38,8 @@ class Command(BaseCommand):
             status = 0
         finally:
             if self._threads is not None and self._threads.hung():
+                if isinstance(sys.exception(), Exception):
+                    traceback.print_exc()
                 for child in multiprocessing.active_children():
                     child.kill()
                 logging.shutdown()
