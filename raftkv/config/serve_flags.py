@@ -258,7 +258,8 @@ GENERAL: Final = (
     ServeFlag(
         "--auto-compaction-retention",
         RETENTION,
-        "Auto compaction: how much key history to keep, as a time or a number of revisions; 0: keep everything.",
+        "Auto compaction: how much key history to keep, as a time or a number of revisions; 0: keep everything. "
+        "Unless 0 is passed expressly, an almost full store still compacts for a cache or for workers.",
         default="0",
     ),
     ServeFlag(

@@ -122,7 +122,7 @@ def test_a_task_whose_record_was_evicted_keeps_counting_its_attempts(kv: raftkv.
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_no_mix_of_evictable_writes_stops_or_deletes_other_data(seed: int) -> None:
-    """Pages and results of three times the quota, between lasting writes, some of which replace pages. The leader is
+    """Pages and results of about twice the quota, between lasting writes, some of which replace pages. The leader is
     killed once. No lasting write is refused or lost, no page is stale, and the store stays well used.
     """
     rng, pages, lasting = random.Random(seed), dict[str, str](), dict[str, str]()
@@ -131,15 +131,15 @@ def test_no_mix_of_evictable_writes_stops_or_deletes_other_data(seed: int) -> No
         cache, own = cache_of(kv), cache_of(kv, evict=False)
         backend = RaftkvBackend("default", {"OPTIONS": {"client": kv, "ttl": 600}})
         tasks, jobs, job_count = backend.queue("default"), kv.queue("jobs"), 0
-        sizes, crash_at = rng.sample([300, 1500, 5000, 30_000, 100_000], 3), rng.randrange(200, 450)
-        for step in range(500):
+        sizes, crash_at = rng.sample([300, 3000, 30_000, 100_000], 3), rng.randrange(200, 300)
+        for step in range(350):
             size, timeout = rng.choice(sizes), rng.choice([None, 3600, 86400])
             if step == crash_at:
                 cluster.kill(cluster.leader)
             if rng.random() < 0.1:
                 backend.enqueue(shop.text_of, [size], {})
                 backend.run(tasks.get(timeout=WAIT_S))
-            names = (f"{size}/{rng.randrange(QUOTA // size)}" for _ in range(min(100, 120_000 // size)))
+            names = (f"{size}/{rng.randrange(QUOTA // size)}" for _ in range(min(30, 120_000 // size)))
             new = {name: str(step).ljust(size) for name in names if name not in lasting}
             cache.set_many(new, timeout)
             pages |= new

@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.http import HttpResponse
+from django.template import Context, Engine
 from django.test import RequestFactory, override_settings
+from django.views.decorators.cache import cache_page
 
 import raftkv
 import raftkv.testing
@@ -72,6 +74,17 @@ def test_a_session_that_cannot_be_read_keeps_its_cookie_and_its_data(
         with pytest.raises(raftkv.Unavailable, match="no leader"):
             request.session.save()
         assert site(request).content == b"ann"
+
+
+def test_cached_pages_and_fragments_are_rendered_during_an_outage() -> None:
+    engine = Engine(builtins=["django.templatetags.cache"])
+    menu = engine.from_string("{% cache 60 menu %}soup{% endcache %}")
+    with raftkv.connect(f"127.0.0.1:{free_port()}", timeout=0.05) as kv:
+        default = {"BACKEND": "raftkv.adapters.django.cache.RaftkvCache", "OPTIONS": {"client": kv}}
+        with override_settings(CACHES={"default": default}, ALLOWED_HOSTS=["testserver"]):
+            view = cache_page(60)(lambda _: HttpResponse(menu.render(Context())))
+
+            assert view(RequestFactory().get("/")).content == b"soup"
 
 
 def test_one_slow_call_is_no_outage(kv: raftkv.Client, monkeypatch: pytest.MonkeyPatch) -> None:

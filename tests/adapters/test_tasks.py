@@ -169,6 +169,13 @@ def test_a_time_limit_is_a_failure_like_any_other_and_the_worker_continues(
     assert result.errors[-1].traceback.endswith("TimeoutError: the time limit of 0.01 s has passed\n")
 
 
+def test_a_time_limit_reports_the_stack_of_the_task(configure: Configure, reports: queue.Queue[Any]) -> None:
+    with serving(configure(time_limit=0.01)):
+        shop.hang.enqueue()
+
+        assert "task_threads.py" in reports.get(timeout=WAIT_S).errors[0].traceback
+
+
 def test_the_worker_ends_when_too_many_tasks_hang(configure: Configure, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.adapters.django.task_threads.HUNG_TASKS_MAX", 2)
     backend = configure(time_limit=0.01, pauses=0, retry=True)

@@ -40,7 +40,9 @@ class Test(unittest.TestCase):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("command", "success"), [("django test", "Ran 1 test"), ("pytest", "1 passed")])
+@pytest.mark.parametrize(
+    ("command", "success"), [("django test", "Ran 1 test"), ("unittest", "Ran 1 test"), ("pytest", "1 passed")]
+)
 def test_the_tests_of_a_project_write_nothing_to_its_store(
     kv: raftkv.Client, node: str, tmp_path: Path, command: str, success: str
 ) -> None:

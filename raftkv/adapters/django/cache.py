@@ -20,7 +20,7 @@ from raftkv.adapters.outages import fails_fast
 from raftkv.client import KeyValue
 from raftkv.client.bulk import CHUNK_ROWS
 from raftkv.client.ttl_leases import KEYS_MAX
-from raftkv.errors import NO_SPACE, RequestError, ResourceExhausted
+from raftkv.errors import NO_SPACE, DeadlineExceeded, RequestError, ResourceExhausted, Unavailable
 from raftkv.pb.evictable import ENDLESS_S
 
 PREFIX: Final = "django/cache/"
@@ -59,9 +59,11 @@ class RaftkvCache(BaseCache):
         try:
             entry = self._read(key, version)
         except RequestError as error:
-            if not _is_session(key):
+            if _is_session(key):
+                return UnreadSession(error)
+            if not _is_skipped(key, error):
                 raise
-            return UnreadSession(error)
+            return default
         return default if entry is None else _value_of(entry)
 
     @fails_fast
@@ -75,7 +77,11 @@ class RaftkvCache(BaseCache):
 
     def set(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         name, entry = self._key(key, version), Entry(_pickled(value), self._expires_at(timeout))
-        self._write([key], version, entry, lambda lease: self._store.kv.put(name, bytes(entry), lease=lease))
+        try:
+            self._write([key], version, entry, lambda lease: self._store.kv.put(name, bytes(entry), lease=lease))
+        except RequestError as error:
+            if not _is_skipped(key, error):
+                raise
 
     def set_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -177,6 +183,12 @@ class RaftkvCache(BaseCache):
             return NEVER
         # With a timeout of 0, the entry must also have expired for a host whose clock is behind.
         return time.time() + float(seconds) if seconds > 0 else 0.0
+
+
+def _is_skipped(key: object, error: RequestError) -> bool:
+    """Django's caching of pages and fragments is skipped in an outage, because no view could handle its errors."""
+    is_djangos = str(key).startswith(("views.decorators.cache.", "template.cache."))
+    return is_djangos and isinstance(error, Unavailable | DeadlineExceeded)
 
 
 def _is_session(key: object) -> bool:

@@ -15,12 +15,14 @@ import json
 import math
 import re
 import secrets
+import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from traceback import format_exception
+from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import django
@@ -200,12 +202,13 @@ class RaftkvBackend(BaseTaskBackend):
 
         At the time limit, another thread records the failure and calls `on_time_limit`, while the task might run on.
         """
+        thread = threading.get_ident()
 
         def time_out() -> None:
             try:
                 with job:
                     try:
-                        raise _too_long(self._time_limit_s)
+                        raise _too_long(self._time_limit_s).with_traceback(_traceback_of(thread))
                     except TimeoutError as error:
                         self._fail(job, record, error)
             finally:
@@ -351,6 +354,15 @@ def _time_limit(limit_s: float | None, time_out: Callable[[], None]) -> Iterator
         timer.join()
         if not is_in_time:
             raise _TimedOut
+
+
+def _traceback_of(thread: int) -> TracebackType | None:
+    """Return where another thread is now."""
+    frame, traceback = sys._current_frames().get(thread), None
+    while frame is not None:
+        traceback = TracebackType(traceback, frame, frame.f_lasti, frame.f_lineno or 0)
+        frame = frame.f_back
+    return traceback
 
 
 def _too_long(limit_s: float | None) -> TimeoutError:

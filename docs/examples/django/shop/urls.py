@@ -1,4 +1,4 @@
-"""The views. Each decides what an outage of the store means for its page."""
+"""The views. In an outage of the store, products work, orders get the status 503, and visits fail."""
 
 from contextlib import suppress
 
