@@ -11,7 +11,7 @@ the leader. If all members are slow, or the quorum needs this follower, the lead
 leader does not stand aside, and neither does the follower of a leader that is too old to report.
 
 Without a processor, a member counts few ticks, and would notice very late that it is cut off. It therefore stands aside
-in any role while it has no connection to a leader or a quorum.
+in any role while it has lost its connections to the leader and to a quorum.
 
 Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
 report their own timeouts for this.
@@ -127,7 +127,7 @@ class Serving:
             if unanswered_s > self.patience_s:
                 self._unanswered_until = self._now_s + UNANSWERED_KEPT_S
             reason = self._longer_wait(signs, behind_s, local_s)
-        if signs.starved_s > PATIENCE_S and self._is_isolated():
+        if signs.starved_s > PATIENCE_S and self._has_caught_up and self._is_isolated():
             reason = STARVED
         self._set_reason(reason)
 

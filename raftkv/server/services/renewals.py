@@ -97,12 +97,13 @@ class Renewals:
         which this member does not stand aside, and etcd's client leaves a stream only after an error.
         """
         timer: asyncio.TimerHandle
+        began = self._loop.time()
 
         def look(waited_s: float) -> None:
             nonlocal timer
+            patience_s = self._node.load.serving.patience_s
             # A member that has had no leader since its start cannot know whether the others have one.
-            patience_s = self._node.load.serving.patience_s if self._node.leader_changes else PATIENCE_S
-            if waited_s > patience_s:
+            if waited_s > patience_s or (not self._node.leader_changes and self._loop.time() - began > PATIENCE_S):
                 limit.reschedule(self._loop.time())
             else:
                 timer = self._loop.call_later(LOOK_S, look, waited_s + LOOK_S if patience_s < math.inf else 0.0)

@@ -99,10 +99,18 @@ def test_distance_does_not_excuse_a_fault_of_the_host(cause):
     assert cause in run(member(), 0.1, round_trip_s=1.8, **CAUSES[cause])
 
 
-@pytest.mark.parametrize("leader", [0, 1, 2])
+@pytest.mark.parametrize("leader", [1, 2])
 def test_a_starved_member_without_connections_stands_aside_in_any_role(leader):
     serving = member(leader=leader)
+    run(serving, 0.1)
     serving.peer_lost(2)
 
     assert not run(serving, 2, unanswered_s=2)
     assert "processor" in run(serving, 0.1, starved_s=1.5)
+
+
+def test_requests_wait_while_a_cluster_starts_on_busy_hosts():
+    serving = member(leader=0)
+    serving.peer_lost(2)
+
+    assert not run(serving, 2 * START_S, starved_s=5)
