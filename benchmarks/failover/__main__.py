@@ -28,7 +28,7 @@ from benchmarks.failover.background import BackgroundLoad, full_rate
 from benchmarks.failover.client import EtcdClient, NewKeys
 from benchmarks.failover.faults import FAULTS, Fault
 from benchmarks.failover.gated_cluster import System
-from benchmarks.harness import measure, plots
+from benchmarks.harness import plots
 from benchmarks.harness.runner import Result, against_option, benchmark, option
 from benchmarks.harness.systems import note
 from raftkv.cli.options import FiniteRange
@@ -90,7 +90,7 @@ async def play(system: System, load: str, name: str, number: int, *, is_brief: b
         await asyncio.to_thread(system.wait_until_quiet)
         await asyncio.sleep(0 if is_brief else SETTLE_S)
         ended = time.monotonic()
-        at_end = await asyncio.to_thread(_leader_and_term, system)
+        at_end = await asyncio.to_thread(system.term)
     finally:
         await writer.stop()
     there = await client.keys(prefix)
@@ -103,8 +103,8 @@ async def play(system: System, load: str, name: str, number: int, *, is_brief: b
         fault=name,
         outage_ms=round(longest_outage(writer.acknowledged_at, since=began, until=healed).seconds * 1000, 1),
         outage_heal_ms=round(longest_outage(writer.acknowledged_at, since=healed, until=ended).seconds * 1000, 1),
-        terms=at_end[1] - term,
-        elections_healing=at_end[1] > at_heal[1] > 0,
+        terms=at_end - term,
+        elections_healing=at_end > at_heal > 0,
         lost=len(keys.acknowledged - there),
         acknowledged=writer.acknowledged,
         errors=dict(writer.errors),
@@ -112,19 +112,15 @@ async def play(system: System, load: str, name: str, number: int, *, is_brief: b
     )
 
 
-async def _break_and_heal(
-    system: System, fault: Fault, leader: str, writer: Writer
-) -> tuple[float, float, bool, tuple[str | None, int]]:
-    """Inject the fault and heal it. Returns its start and end, whether writes resumed, and the leader and term at its
-    end.
-    """
+async def _break_and_heal(system: System, fault: Fault, leader: str, writer: Writer) -> tuple[float, float, bool, int]:
+    """Inject the fault and heal it. Returns its start and end, whether writes resumed, and the term at its end."""
     began = time.monotonic()
     heal = await asyncio.to_thread(fault.make, system, leader)
     try:
-        await asyncio.sleep(max(0.0, began + fault.hold_s - time.monotonic()))
+        await asyncio.sleep(fault.hold_s)
         deadline = began + RESUME_WAIT_S
         await _resumed(writer, RESUMED_FAR if fault.round_trip_s else RESUMED, until=deadline)
-        at_heal = await asyncio.to_thread(_leader_and_term, system)
+        at_heal = await asyncio.to_thread(system.term)
         resumed = writer.acknowledged_since(time.monotonic() - 0.5) > 0
     finally:
         healed = time.monotonic()
@@ -137,12 +133,6 @@ async def _resumed(writer: Writer, count: int, *, until: float) -> None:
         async with asyncio.timeout(max(0.0, until - time.monotonic())):
             while writer.acknowledged_since(time.monotonic() - 0.5) < count:  # noqa: ASYNC110 - what passes is time
                 await asyncio.sleep(POLL_S)
-
-
-def _leader_and_term(system: System) -> tuple[str | None, int]:
-    """Return the name of the leader with the highest term, and this term."""
-    found = measure.leadership(system.cluster)
-    return found.leader, found.term
 
 
 async def _warmed_up(writer: Writer) -> None:

@@ -87,7 +87,7 @@ class System:
 
     def close(self) -> None:
         """Stop all nodes, and remove their data."""
-        self.cluster.down(keep_data=True)
+        self.cluster.kill(*filter(self.cluster.pid, self.names))  # etcd's leader would try to hand over for seconds.
         self._disks.close()  # Unmount the disks after the nodes have stopped, and before their directories are removed.
         self.cluster.down()
         if self._proxy is not None:
