@@ -1,8 +1,7 @@
 """Measure how much a lasting fault of one member harms the others, for `benchmarks.failover`. Needs root.
 
 Each round has a new cluster in network namespaces. Its clients need a namespace, too, so a round runs in a process of
-its own: this module, which gets the round as JSON, and prints its figures as JSON. To save time, the clusters of one
-fault start together. Each is idle until its turn, which a line on standard input begins.
+its own: this module, which gets the round as JSON, and prints its figures as JSON.
 """
 
 from __future__ import annotations
@@ -17,8 +16,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager, closing
 from dataclasses import astuple
 from itertools import product
 from pathlib import Path
@@ -71,21 +70,19 @@ def measure_all(
 
     A round that could not be completed has a `failure` in place of its figures.
     """
-    full = _in_turn(_full_rate, 3, [({"system": system}, []) for system in systems])
+    full = [_in_new_cluster({"system": system}, 3, _full_rate) for system in systems]
     if any("failure" in row for row in full):
         raise RuntimeError("the full rate could not be measured")
     rates = {row["system"]: row["rate"] / 4 for row in full}
     rows = []
-    for name in names:
-        if name == FAR_VOTER:
-            rows += _in_turn(_far_voter, 5, [({"fault": name, "system": one}, [rounds, rates[one]]) for one in systems])
-            continue
-        cases = [
-            ({"fault": name, "at": role, "system": system}, [name, role, rates[system], fault_s])
-            for role, system in product(roles[:1] if name == "healthy" else roles, systems)
-            if system in LASTING_FAULTS[name].systems
+    for name, role, system in product(names, roles, systems):
+        if name != FAR_VOTER and system in LASTING_FAULTS[name].systems and (name != "healthy" or role == roles[0]):
+            row = {"fault": name, "at": role, "system": system}
+            rows.append(_in_new_cluster(row, 3, _lasting_fault, name, role, rates[system], fault_s))
+    if FAR_VOTER in names:
+        rows += [
+            _in_new_cluster({"fault": FAR_VOTER, "system": one}, 5, _far_voter, rounds, rates[one]) for one in systems
         ]
-        rows += _in_turn(_lasting_fault, 3, cases)
     return rows
 
 
@@ -116,37 +113,20 @@ def table(rows: Sequence[Row]) -> list[str]:
     return lines
 
 
-def _in_turn(play: Callable[..., Any], members: int, cases: Sequence[tuple[Row, list[Any]]]) -> list[Row]:
-    """Complete the row of each case with `play(cluster, stack, *arguments)`, on a new cluster of the row's system."""
-    rows = []
-    with ExitStack() as stack:
-        players = [stack.enter_context(_player(row["system"], members, play, arguments)) for row, arguments in cases]
-        for player in players:
-            assert player.stdout is not None
-            player.stdout.readline()
-        for (row, _), player in zip(cases, players, strict=True):
-            output, _ = player.communicate(b"\n")
-            found = {"failure": f"exit status {player.returncode}"} if player.returncode else json.loads(output)
-            rows.append(row | found)
-            note(fields(rows[-1]))
-    return rows
-
-
-@contextmanager
-def _player(
-    system: str, members: int, play: Callable[..., Any], arguments: list[Any]
-) -> Iterator[subprocess.Popen[bytes]]:
-    """Start the process of a round, on a host next to its members."""
+def _in_new_cluster(row: Row, members: int, play: Callable[..., Any], *arguments: Any) -> Row:
+    """Complete a row with `play(cluster, stack, *arguments)`, which runs on a host next to the members."""
     with hosts(members + 2) as (*others, clients), tempfile.TemporaryDirectory(dir=scratch_directory()) as path:
-        order = json.dumps([system, [astuple(host) for host in others], path, play.__name__, arguments])
-        command = clients.command(sys.executable, "-m", __name__, order)
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
-            assert process.stdin is not None
+        order = json.dumps([row["system"], [astuple(host) for host in others], path, play.__name__, arguments])
+        with subprocess.Popen(
+            clients.command(sys.executable, "-m", __name__, order), stdout=subprocess.PIPE
+        ) as process:
             try:
-                yield process
+                output, _ = process.communicate()
             finally:
-                process.stdin.close()
                 process.wait()  # After Ctrl-C, it stops its nodes first.
+    found = row | ({"failure": f"exit status {process.returncode}"} if process.returncode else json.loads(output))
+    note(fields(found))
+    return found
 
 
 # The rest runs on the clients' host.
@@ -157,17 +137,10 @@ def _start(cluster: Cluster) -> None:
         raise TimeoutError(f"the cluster does not start: {cluster.sick.data.with_suffix('.log').read_text()[-2000:]}")
 
 
-def _wait_for_turn(cluster: Cluster) -> None:
-    _start(cluster)
-    print("ready", flush=True)
-    if not sys.stdin.readline():
-        raise SystemExit("the round is cancelled")
-
-
 async def _full_rate(cluster: Cluster, _stack: ExitStack) -> Row:
-    _wait_for_turn(cluster)
+    _start(cluster)
     cluster.elect(cluster.members[0])
-    return {"rate": full_rate(cluster.endpoints(0), seconds=3.0)}
+    return {"rate": round(full_rate(cluster.endpoints(0), seconds=3.0))}
 
 
 @asynccontextmanager
@@ -211,7 +184,7 @@ async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: st
     fault, healthy = LASTING_FAULTS[name], cluster.members[0]
     if fault.own_disk:
         stack.enter_context(disks_at([cluster.sick.data], cluster.sick.data.with_name("images"), size=DISK_BYTES))
-    _wait_for_turn(cluster)
+    _start(cluster)
     cluster.elect(cluster.sick if role == "leader" else healthy)
     holders = dict(_hold_lease(cluster, stack, number) for number in range(LEASES))
     for number in range(LEASES):
@@ -240,7 +213,7 @@ async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: st
 
 
 async def _far_voter(cluster: Cluster, stack: ExitStack, rounds: int, rate: float) -> Row:
-    _wait_for_turn(cluster)
+    _start(cluster)
     outages_ms = {}
     for place in ("near", "far"):
         if place == "far":

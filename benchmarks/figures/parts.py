@@ -40,14 +40,14 @@ def _each(flag: str, values: str) -> str:
 
 
 _FAILOVER: Final = "failover --against=etcd --brief"
-_OTHER_FAULTS: Final = _each("--fault", "sigterm disk-stall isolate cut-peers mute deaf one-link")
+_OTHER_FAULTS: Final = _each("--fault", "sigterm disk-stall cut-peers mute deaf")
 _CALLS: Final = _each(
     "--call",
-    "count range-100 get-serializable compare-and-put txn-100-puts txn-read-only lease-grant lease-renewal json-put",
+    "range-100 get-serializable compare-and-put txn-100-puts txn-read-only lease-grant lease-renewal",
 )
 
 PARTS: Final = {
-    "outages": Part(65, f"{_FAILOVER} --load=idle --fault=kill --fault=sigstop", "--rounds=5", "--rounds=1"),
+    "outages": Part(80, f"{_FAILOVER} --load=idle --fault=kill --fault=sigstop", "--rounds=5", "--rounds=1"),
     "steady": Part(60, "ordinary.steady --against=etcd", "--seconds=3 --repeats=3", "--seconds=0.5 --repeats=1"),
     "workers": Part(45, "ordinary.workers --against=redis", "--seconds=1 --repeats=3", "--seconds=0.1 --repeats=1"),
     "sustained": Part(
@@ -57,12 +57,12 @@ PARTS: Final = {
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
     "lasting": Part(
-        660,
+        720,
         "failover --against=etcd",
         "--lasting=all --rounds=2",
         "--lasting=hanging-disk --lasting=far-voter --rounds=1 --seconds=2.5",
     ),
-    "other-outages": Part(100, f"{_FAILOVER} --load=idle {_OTHER_FAULTS}", "--rounds=2", "--rounds=1"),
+    "other-outages": Part(90, f"{_FAILOVER} --load=idle {_OTHER_FAULTS}", "--rounds=2", "--rounds=1"),
     "throughput": Part(
         60,
         "throughput --against=etcd --operation=put --operation=get --generator=h2load --generator=client --repeats=1",
@@ -70,9 +70,9 @@ PARTS: Final = {
         "--connections=1x1 --callers=2 --seconds=1 --warm-up=0.5",
     ),
     "fires": Part(30, "disaster fires --with-backup --seconds=1", "--count=3 --rate=2000", "--count=1 --rate=100"),
-    "keys": Part(45, "growth --against=etcd --seconds=1", "--keys=500000", "--keys=1000"),
-    "loaded-outages": Part(45, f"{_FAILOVER} --load=half --fault=kill --fault=sigstop", "--rounds=2", "--rounds=1"),
-    "calls": Part(30, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=1", "--seconds=0.5"),
+    "keys": Part(35, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
+    "loaded-outages": Part(45, f"{_FAILOVER} --load=half --fault=kill", "--rounds=3", "--rounds=1"),
+    "calls": Part(40, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
 }
 """The most important ones come first, in case the time runs out."""
