@@ -47,7 +47,7 @@ _CALLS: Final = _each(
 )
 
 PARTS: Final = {
-    "outages": Part(80, f"{_FAILOVER} --load=idle --fault=kill --fault=sigstop", "--rounds=5", "--rounds=1"),
+    "outages": Part(80, f"{_FAILOVER} --load=idle --fault=kill --fault=sigstop", "--rounds=4", "--rounds=1"),
     "steady": Part(60, "ordinary.steady --against=etcd", "--seconds=3 --repeats=3", "--seconds=0.5 --repeats=1"),
     "workers": Part(45, "ordinary.workers --against=redis", "--seconds=1 --repeats=3", "--seconds=0.1 --repeats=1"),
     "sustained": Part(
@@ -71,9 +71,9 @@ PARTS: Final = {
     ),
     "fires": Part(30, "disaster fires --with-backup --seconds=1", "--count=3 --rate=2000", "--count=1 --rate=100"),
     "keys": Part(35, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
-    "loaded-outages": Part(45, f"{_FAILOVER} --load=half --fault=kill", "--rounds=3", "--rounds=1"),
     "calls": Part(40, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
+    "loaded-outages": Part(45, f"{_FAILOVER} --load=half --fault=kill", "--rounds=2", "--rounds=1"),
 }
 """The most important ones come first, in case the time runs out."""
 
