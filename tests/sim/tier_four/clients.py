@@ -39,11 +39,13 @@ class Clients:
     """Attributes:
     healthy: the hosts that must serve.
     frozen: hosts whose process does not run at all. It cannot refuse anything, so clients detect it with pings.
+    narrow: hosts with a narrow link whose first burst is still to come.
     """
 
     def __init__(self, cluster: Cluster, healthy: list[Host], value_bytes: int) -> None:
         self.healthy = healthy
         self.frozen: set[Host] = set()
+        self.narrow: set[Host] = set()
         self._cluster = cluster
         self._rng = cluster.rng
         self._now = cluster.network.time
@@ -57,6 +59,12 @@ class Clients:
     def excuse(self, seconds: float) -> None:
         """Let requests wait for a new leader."""
         self._excused_until = max(self._excused_until, self._now() + seconds)
+
+    def _excuse_first_burst(self) -> None:
+        """No member can know that the leader's link is narrow as long as it carries the load."""
+        if (leader := self._cluster.leader()) in self.narrow:
+            self.narrow.remove(leader)
+            self.excuse(FAILOVER_S)
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run `work` until `stop`. If it fails, the run fails."""
@@ -103,6 +111,8 @@ class Clients:
             await asyncio.wait([asking], timeout=left_s)
             if asking.done():
                 return asking.result()
+            if began > self._excused_until:
+                self._excuse_first_burst()
         what = f"{method_at(path).name} at {host.name}, from {began:.2f} to {self._now():.2f} s: {errors[-1]}"
         raise Violation("healthy members serve in time", what)
 

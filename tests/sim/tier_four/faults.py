@@ -53,6 +53,7 @@ class Faults:
         kilobits, queue_s = self._rng.choice((100, 500, 2000)), self._rng.choice((0.0, 0.05, 0.2))
         directions = self._rng.choice((["outgoing"], ["incoming"], ["outgoing", "incoming"]))
         hardware = self._begin(host, f"{kilobits} kbit/s {' and '.join(directions)}, with a queue of {queue_s} s")
+        self._clients.narrow.add(host)
         for direction in directions:
             setattr(hardware, direction, Wire(kilobits * 125, queue_s))
 
@@ -148,6 +149,7 @@ class Faults:
             clone.crash()
         self._network.hardware.clear()
         self._clients.frozen.clear()
+        self._clients.narrow.clear()
         for host, config in self._configs.items():
             if host.config is not config:
                 self._crash(host)
