@@ -39,7 +39,7 @@ def candidate_counts_its_own_vote_before_it_is_on_disk(plant: Planter) -> None:
     plant(Candidate, "start", start)
 
 
-@bug(14, seed=176, is_rare=True)
+@bug(14, seed=131, is_rare=True)
 def up_to_date_means_longer(plant: Planter) -> None:
     plant(Log, "is_up_to_date", lambda self, last_index, last_term: last_index >= self.last_index)
 
@@ -78,12 +78,12 @@ def stale_votes_are_counted(plant: Planter) -> None:
     plant(Roles, "_on_lower_term", on_lower_term)
 
 
-@bug(20, seed=1)
+@bug(20, seed=2)
 def single_node_cannot_elect_itself(plant: Planter) -> None:
     plant(Candidate, "saved", nothing)
 
 
-@bug(21, seed=3202, is_rare=True)
+@bug(21, seed=258, is_rare=True)
 def pre_vote_of_a_lower_term_gets_no_answer(plant: Planter) -> None:
     original = Roles._on_lower_term
 
@@ -101,12 +101,12 @@ def stuck_candidate_never_rejoins(plant: Planter) -> None:
     plant(roles, "refuse_stale_leader", nothing)
 
 
-@bug(23, seed=70)
+@bug(23, seed=17)
 def no_check_quorum(plant: Planter) -> None:
     plant(Replication, "quorum_silent_ticks", lambda self, state: 0)
 
 
-@bug(24, seed=14)
+@bug(24, seed=13)
 def removed_server_disrupts(plant: Planter) -> None:
     original = Follower.tick
 
@@ -117,12 +117,12 @@ def removed_server_disrupts(plant: Planter) -> None:
     plant(State, "in_lease", property(lambda self: False))
 
 
-@bug(25, seed=13)
+@bug(25, seed=16)
 def learner_campaigns(plant: Planter) -> None:
     plant(State, "may_campaign", property(lambda self: True))
 
 
-@bug(25, seed=12)
+@bug(25, seed=16)
 def learner_does_not_vote(plant: Planter) -> None:
     original = Roles._dispatch
 

@@ -24,7 +24,7 @@ def who_is_unfit_never_campaigns(plant: Planter) -> None:
     plant(State, "election_timed_out", property(lambda self: original(self) and not self.severity))
 
 
-@bug(0, seed=6)
+@bug(0, seed=0)
 def equally_unfit_nodes_hand_over_for_ever(plant: Planter) -> None:
     def is_fitter(self: Replication, progress: Progress, severity_below: int) -> bool:
         return progress.severity is not None and progress.severity <= severity_below

@@ -36,7 +36,7 @@ def commits_an_older_term_by_counting(plant: Planter) -> None:
     plant(Leader, "_advance_commit", advance)
 
 
-@bug(2, seed=57)
+@bug(2, seed=9)
 def no_noop_after_an_election(plant: Planter) -> None:
     original = Leader._append
 
@@ -83,7 +83,7 @@ def every_append_truncates(plant: Planter) -> None:
     plant(Log, "first_new", lambda self, entries: 0)
 
 
-@bug(6)
+@bug(6, seed=1)
 def committed_entries_are_truncated(plant: Planter) -> None:
     def on_append(self: Follower, state: State, message: AppendRequest) -> None:
         state.record_leader_contact()
@@ -142,7 +142,7 @@ def leader_counts_itself_before_its_disk(plant: Planter) -> None:
     )
 
 
-@bug(10, seed=172)
+@bug(10, seed=9)
 def save_from_before_a_truncation_proves_the_new_log(plant: Planter) -> None:
     plant(Saves, "truncated_from", nothing)
     original = Log.saved_to

@@ -48,7 +48,7 @@ def promise_leaves_before_its_save(plant: Planter) -> None:
     plant(SaveQueue, "save", save)
 
 
-@bug(55, tier=2, seed=8)
+@bug(55, tier=2, seed=29)
 def failed_sync_is_ignored(plant: Planter) -> None:
     original = Wal._sync
 
@@ -66,7 +66,7 @@ def names_of_new_segments_are_not_synced(plant: Planter) -> None:
     plant(FaultyFiles, "sync_dir", nothing)
 
 
-@bug(15, seed=1, tier=2)
+@bug(15, seed=2, tier=2)
 def runs_are_not_counted(plant: Planter) -> None:
     """Requests of a restarted node look like those of its previous run."""
     original = data_dir._next_run
@@ -141,7 +141,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(50, tier=2, seed=3)
+@bug(50, tier=2, seed=1)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
     plant(Session, "is_new", lambda self, sequence: True)
     plant(Session, "are_new", lambda self, sequences, **_options: True)

@@ -11,7 +11,7 @@ from tests.sim.planting import Planter, bug
 from tests.sim.tier_one import member
 
 
-@bug(0, seed=16)
+@bug(0, seed=55)
 def joining_node_empties_its_log_in_a_restart(plant: Planter) -> None:
     def recover(config: Any, disk: Any, recovered: Any, machine: Any, rng: Any) -> Raft:
         if not recovered.base.membership.voters:
@@ -22,7 +22,7 @@ def joining_node_empties_its_log_in_a_restart(plant: Planter) -> None:
     plant(member, "recover_raft", recover)
 
 
-@bug(0, seed=1)
+@bug(0, seed=8)
 def voters_that_answer_are_replaced(plant: Planter) -> None:
     """Voters and spares change places without end."""
 

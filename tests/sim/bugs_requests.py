@@ -29,7 +29,7 @@ from tests.sim.planting import Planter, bug, nothing
 # Reads
 
 
-@bug(26, seed=16)
+@bug(26, seed=0)
 def read_before_the_first_commit_of_the_term(plant: Planter) -> None:
     plant(Leader, "_add_read", lambda self, state, read: self._reads.add(read, state.log.commit_index))
 
@@ -65,7 +65,7 @@ def follower_reads_what_it_has(plant: Planter) -> None:
     plant(Follower, "read_index", read_index)
 
 
-@bug(29, seed=102, is_rare=True)
+@bug(29, seed=31, is_rare=True)
 def deposed_leader_confirms_its_reads(plant: Planter) -> None:
     def leave(self: Leader, state: State) -> None:
         for read in self._reads.drain():
@@ -87,7 +87,7 @@ def read_request_confirms_itself_before_the_first_commit(plant: Planter) -> None
     plant(Leader, "_confirms_itself", confirms)
 
 
-@bug(30, seed=1)
+@bug(30, seed=3)
 def read_does_not_wait_for_apply(plant: Planter) -> None:
     def take_ready(self: Reads, applied_index: int) -> list[Any]:
         ready = [read for _, reads in self.confirmed for read in reads]
@@ -121,7 +121,7 @@ def change_before_a_commit_in_the_term(plant: Planter) -> None:
     plant(Leader, "propose_membership", _propose_without(check_term=False))
 
 
-@bug(33, seed=8)
+@bug(33, seed=3)
 def second_change_while_the_first_is_uncommitted(plant: Planter) -> None:
     plant(Leader, "propose_membership", _propose_without(check_pending=False))
 
@@ -133,7 +133,7 @@ def membership_is_in_force_when_committed(plant: Planter) -> None:
     )
 
 
-@bug(35, seed=8)
+@bug(35, seed=43)
 def truncated_change_stays_in_force(plant: Planter) -> None:
     plant(MembershipHistory, "truncate_from", nothing)
     original = MembershipHistory.append
@@ -175,12 +175,12 @@ def joint_quorum_is_a_majority_of_the_union(plant: Planter) -> None:
     plant(candidate, "vote_result", of_union(candidate.vote_result))
 
 
-@bug(37, seed=3)
+@bug(37, seed=8)
 def several_voters_change_at_once(plant: Planter) -> None:
     plant(leader, "next_membership", lambda current, change: Membership(change.voters, learners=change.learners))
 
 
-@bug(39, seed=12)
+@bug(39, seed=1)
 def snapshot_has_no_configuration(plant: Planter) -> None:
     original = State.restore
 
@@ -192,7 +192,7 @@ def snapshot_has_no_configuration(plant: Planter) -> None:
     plant(State, "restore", restore)
 
 
-@bug(40, seed=12)
+@bug(40, seed=1)
 def learner_is_promoted_before_it_has_caught_up(plant: Planter) -> None:
     plant(Replication, "is_caught_up", lambda self, state, node: True)
 
@@ -200,7 +200,7 @@ def learner_is_promoted_before_it_has_caught_up(plant: Planter) -> None:
 # Snapshots and clients
 
 
-@bug(44, seed=0)
+@bug(44, seed=1)
 def snapshot_throws_a_matching_suffix_away(plant: Planter) -> None:
     original = Follower._on_snapshot
 
@@ -217,7 +217,7 @@ def retry_is_applied_twice(plant: Planter) -> None:
     plant(Origins, "admit", lambda self, origin, incarnation, sequence, settled_below: True)
 
 
-@bug(54, seed=5)
+@bug(54, seed=45)
 def leadership_transfer_is_never_given_up(plant: Planter) -> None:
     """The target is also asked to campaign only if its log is complete at that moment."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from raftkv.raft import Membership, MembershipChange, leader, state
+from raftkv.raft import Membership, MembershipChange, leader, saves, state
 from raftkv.raft.candidate import Candidate
 from raftkv.raft.leader import Leader
 from raftkv.raft.membership import next_membership
@@ -21,7 +21,7 @@ from tests.sim.planting import Planter, bug
 from tests.sim.record import Record
 
 
-@bug(62, seed=88, is_rare=True)
+@bug(62, seed=585, is_rare=True)
 def one_of_an_even_number_of_voters_changes_directly(plant: Planter) -> None:
     def next_one(current: Membership, change: MembershipChange) -> Membership:
         if not current.is_joint and change.voters and len(current.voters ^ change.voters) == 1:
@@ -38,7 +38,8 @@ def half_is_counted_by_an_uncommitted_membership(plant: Planter) -> None:
         return half if is_half(self.membership, half) and self.node_id in half else frozenset()
 
     plant(State, "half_among", half_among)
-    # This is no bug: leaders of release 0.4 confirm every read by heartbeats. The seed needs their messages.
+    # These are no bugs. The seed needs the timing of release 0.4, with more saves and heartbeats.
+    plant(saves, "COMMIT_SAVE_TICKS", 1)
     plant(Leader, "_confirms_itself", lambda *_: False)
 
 
@@ -54,7 +55,7 @@ def half_has_not_voted(plant: Planter) -> None:
     plant(Candidate, "saved", saved)
 
 
-@bug(62, seed=91)
+@bug(62, seed=11)
 def record_admits_a_log_without_its_term(plant: Planter) -> None:
     def admits(record: TieBreakerRecord, wanted: TieBreakerRecord, *, last_term: int) -> bool:
         return record.term < wanted.term
@@ -107,12 +108,12 @@ def tied_candidate_counts_its_vote_before_it_is_on_disk(plant: Planter) -> None:
     plant(Candidate, "start", start)
 
 
-@bug(62, seed=73, is_rare=True)
+@bug(62, seed=11, is_rare=True)
 def record_is_replaced_without_a_comparison(plant: Planter) -> None:
     plant(Record, "compares", lambda self, request: True)
 
 
-@bug(62, seed=257, is_rare=True)
+@bug(62, seed=193, is_rare=True)
 def record_returns_to_an_older_value(plant: Planter) -> None:
     original = Record._arrive
 
