@@ -18,7 +18,8 @@ LOOK_S: Final = 0.02
 
 def close(transport: asyncio.Transport) -> None:
     """Close the connection, but first wait until the client has received all data."""
-    transport.close()
+    if not transport.is_closing():  # After a second call, asyncio's TLS transport fails in every method.
+        transport.close()
     if transport.get_extra_info("ssl_object") is not None:
         _look_soon(transport)
 
