@@ -22,7 +22,13 @@ from raftkv.pb.mvcc_pb2 import KeyValue
 from raftkv.state.mvcc.index import LongKeyDatabases
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
-from raftkv.state.mvcc.memory_maps import address_space_bytes, exclude_from_core_dumps, round_up, spare_bytes
+from raftkv.state.mvcc.memory_maps import (
+    address_space_bytes,
+    exclude_from_core_dumps,
+    memory_file,
+    round_up,
+    spare_bytes,
+)
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT, REVISION, SWEPT_KEY, seal
 from raftkv.system.disk import disk_errors
 
@@ -203,8 +209,7 @@ def _nameless_files(directory: Path) -> Iterator[Path]:
         for path in paths:
             path.unlink(missing_ok=True)  # A crash might have left it.
             cleanup.callback(path.unlink, missing_ok=True)
-            if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
-                descriptor = os.memfd_create(f"raftkv-{path.name}")
+            if (descriptor := memory_file(f"raftkv-{path.name}")) is not None:
                 cleanup.callback(os.close, descriptor)
                 path.symlink_to(f"/proc/self/fd/{descriptor}")
         yield paths[0]

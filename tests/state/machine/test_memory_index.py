@@ -74,7 +74,7 @@ def test_snapshots_of_both_layouts_can_replace_both(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_memfd: bool
 ) -> None:
     if not has_memfd:
-        monkeypatch.delattr(os, "memfd_create")
+        monkeypatch.setattr("raftkv.state.mvcc.memory_index.memory_file", lambda _: None)
     machine = filled(tmp_path / "state")
     expected = machine.hash_kv()
     meta = machine.prepare_snapshot()(tmp_path / "before")

@@ -19,7 +19,8 @@ def are_excluded(name):
     return {"dd" in flags.split() for flags in maps}
 
 
-def test_the_index_stays_out_of_core_dumps_when_its_map_grows(tmp_path):
+def test_the_index_stays_out_of_core_dumps_when_its_map_grows(tmp_path, monkeypatch):
+    monkeypatch.delattr("os.memfd_create", raising=False)  # As in portable builds of Python.
     index = MemoryIndex(tmp_path, data_bytes=1 << 20)
     assert are_excluded(INDEX) == {True}
 
