@@ -97,7 +97,8 @@ def test_a_wheel_and_a_source_distribution_know_their_version(package: Path, tmp
         subprocess.run(
             [sys.executable, "-c", build, kind, str(tmp_path)], check=True, capture_output=True, cwd=package.parent
         )
-    shutil.unpack_archive(next(tmp_path.glob("*.tar.gz")), tmp_path / "sdist")
+    (tmp_path / "sdist").mkdir()
+    subprocess.run(["tar", "-xzf", next(tmp_path.glob("*.tar.gz"))], cwd=tmp_path / "sdist", check=True)
     shutil.unpack_archive(next(tmp_path.glob("*.whl")), tmp_path / "wheel", "zip")
 
     (unpacked,) = (tmp_path / "sdist").iterdir()

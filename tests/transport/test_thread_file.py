@@ -47,6 +47,7 @@ def test_a_file_is_closed_although_the_event_loop_ends(tmp_path: Path) -> None:
 
     async def main() -> None:
         writing = asyncio.create_task(write_until_cancelled())
+        await asyncio.sleep(0)  # A task that is cancelled before its start never reaches its `finally`.
         await file.use(lambda _: None)
         writing.cancel()
 
