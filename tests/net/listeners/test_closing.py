@@ -11,11 +11,25 @@ from raftkv.net.listeners.closing import LOOK_S, close
 class Gone(asyncio.Transport):
     """A TLS connection that ends while it is being closed, and so has no socket any more."""
 
+    close_count = 0
+
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return object() if name == "ssl_object" else None
 
     def close(self) -> None:
-        pass
+        self.close_count += 1
+
+    def is_closing(self) -> bool:
+        return self.close_count > 0
+
+
+async def test_a_transport_is_closed_only_once() -> None:
+    transport = Gone()
+
+    close(transport)
+    close(transport)
+
+    assert transport.close_count == 1
 
 
 async def test_closing_a_lost_connection_logs_no_error() -> None:
