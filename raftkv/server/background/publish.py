@@ -16,6 +16,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.auth import THE_NODE
+from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
 
@@ -37,6 +38,7 @@ async def publish(
     `client_urls` returns these URLs, given this member's entry in the latest table. `unreachable` returns the peers that
     cannot be reached, with the reasons, for a warning while there is no leader.
     """
+    log_once = LogOnce()
     while True:
         await _wait_for_leader(node, unreachable)
         try:
@@ -55,7 +57,7 @@ async def publish(
         except RequestError as error:
             if node.stopped.done():
                 return
-            log.warning("could not announce the client URLs yet: %s", error)
+            log_once(log, "could not announce the client URLs yet", str(error))
             await asyncio.sleep(PUBLISH_RETRY_S)
         else:
             return
