@@ -19,7 +19,7 @@ from raftkv.client.operation import Operation
 from raftkv.client.sending import Sender, Sent
 from raftkv.client.ttl_leases import Lifetime, checked_lifetime
 from raftkv.client.values import KeyValue, TxnResult
-from raftkv.errors import RequestError
+from raftkv.errors import Compacted, RequestError
 from raftkv.pb import rpc_pb2
 
 CHUNK_ROWS: Final = 128
@@ -169,7 +169,17 @@ async def get_many(
     seconds = sender.seconds(timeout)
     if not wanted:
         return {}
-    at = revision or await sender.send(calls.revision(wanted[0]), timeout)
+    end = time.monotonic() + seconds
+    while True:
+        at = revision or await sender.send(calls.revision(wanted[0]), timeout)
+        try:
+            return await _get_at(sender, wanted, at, seconds)
+        except Compacted:  # An almost full store compacts up to its latest revision.
+            if revision or time.monotonic() >= end:
+                raise
+
+
+async def _get_at(sender: Sender, wanted: list[Key], at: int, seconds: float) -> dict[Key, KeyValue | None]:
     found: dict[Key, KeyValue | None] = {}
     flying: deque[tuple[Key, Sent[KeyValue | None]]] = deque()
     try:

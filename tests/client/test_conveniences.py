@@ -13,6 +13,7 @@ import pytest
 
 import raftkv
 import raftkv.aio
+from raftkv.client import bulk
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.following import FollowedState
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchEvent
@@ -65,6 +66,22 @@ async def test_the_async_client_supports_put_many_and_get_many(endpoint: str, na
         assert await kv.put_many({f"{name}/{number}": str(number) for number in range(300)}) == 300
         found = await kv.get_many([f"{name}/7", "nobody"])
         assert [item and item.text for item in found.values()] == ["7", None]
+
+
+def test_get_many_begins_again_if_the_revision_that_it_has_chosen_is_compacted(kv, name, monkeypatch):
+    old = kv.put(name, "old").revision
+    get_at, pending = bulk._get_at, ["new"]
+
+    def after_a_compaction(*arguments):
+        if pending:
+            kv.compact(kv.put(name, pending.pop()).revision)
+        return get_at(*arguments)
+
+    monkeypatch.setattr(bulk, "_get_at", after_a_compaction)
+
+    assert kv.get_many([name])[name].text == "new"
+    with pytest.raises(raftkv.Compacted):
+        kv.get_many([name], revision=old)
 
 
 def test_a_failed_put_many_reports_how_many_rows_were_stored(kv: raftkv.Client, name: str) -> None:
