@@ -126,7 +126,7 @@ def configured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[...,
     """The configuration with which a node would run."""
     seen: list[ServerConfig] = []
 
-    async def remember(config: ServerConfig, *, join: str = "") -> None:
+    async def remember(config: ServerConfig, *, join: str = "", **_: object) -> None:
         check_start(config, is_joining=bool(join))
         seen.append(config)
 
