@@ -14,6 +14,7 @@ import asyncio
 import math
 import random
 import socket
+import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -25,6 +26,8 @@ from raftkv.transport.events import PeerProgress, RoundTripMeasured, TransportEv
 from raftkv.transport.peer_stream import PeerStream
 from raftkv.transport.tcp_info import tcp_info
 
+TCP_NOTSENT_LOWAT: Final[int | None] = 25 if sys.platform == "linux" else getattr(socket, "TCP_NOTSENT_LOWAT", None)
+"""From linux/tcp.h, because portable builds of Python lack this name."""
 PING_EVERY_S: Final = 1.0
 SAMPLES_KEPT: Final = 3
 """The round trip is the shortest of this many samples, because a node that stalls for a moment answers a ping late."""
@@ -149,9 +152,9 @@ class Pace:
 
     def _limit_unsent(self, size_bytes: int) -> None:
         """Set the kernel's limit for unsent data; 0 restores its default."""
-        if self._stream.socket is not None and hasattr(socket, "TCP_NOTSENT_LOWAT"):
+        if self._stream.socket is not None and TCP_NOTSENT_LOWAT is not None:
             with suppress(OSError, ValueError):  # The connection has just ended.
-                self._stream.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size_bytes)
+                self._stream.socket.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size_bytes)
 
     def _send(self, frame: peer_pb2.Frame) -> None:
         if not self._stream.ended.done():

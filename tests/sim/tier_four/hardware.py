@@ -19,7 +19,7 @@ from raftkv.node.health import watchdogs
 from raftkv.server import Server
 from raftkv.storage import WalOptions, wal
 from raftkv.transport import transport
-from raftkv.transport.pace import Pace
+from raftkv.transport.pace import TCP_NOTSENT_LOWAT, Pace
 from raftkv.transport.tcp_info import TcpInfo, tcp_info
 from tests.sim.swarm import MS
 from tests.sim.tier_three.fakes import Records, faked
@@ -81,7 +81,7 @@ class ShapedSocket(Socket):
         return TcpInfo(min(round_trip_s, self._least_round_trip_s), heard_s, round_trip_s, self._acked_bytes)
 
     def setsockopt(self, level: int, option: int, value: Any) -> None:
-        if (level, option) == (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT):
+        if (level, option) == (socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT):
             self._kernel_bytes = value or KERNEL_BYTES
 
     def get_write_buffer_size(self) -> int:
