@@ -298,7 +298,9 @@ class Runner:
         if not self._users and forks_without_hooks():
             logging.getLogger("raftkv.client").warning("a lease, lock, mirror or job %s", UWSGI_ADVICE)
         self._users.add(user)
-        user.use(self.usable())
+        is_parked = self.usable().is_closed and not self._closed
+        if not is_parked:  # Otherwise, the engine after the fork starts the task.
+            user.use(self.usable())
 
     def defer(self, user: LoopTask) -> None:
         """Like `add`, but on any thread, and the task starts after `DEFER_S`. Successive calls share one timer."""
