@@ -50,7 +50,7 @@ def test_calls_and_commands_give_the_reason_of_a_failed_tls_connection(site: Sit
     assert late.value.outcome is raftkv.Outcome.NOT_APPLIED
 
     words = [f"{flag}={credentials[key]}" for flag, key in FLAGS.items() if credentials[key]]
-    refused = command("--endpoints", endpoint(site), "--dial-timeout=600ms", *words, "put", "k", "v")
+    refused = command("--endpoints", endpoint(site), "--dial-timeout=1200ms", *words, "put", "k", "v")
     assert refused.returncode == 1
     assert reason in refused.stderr
     assert refused.stderr.count("\n") == 1

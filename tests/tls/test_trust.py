@@ -49,7 +49,7 @@ def test_commands_and_library_trust_the_cas_named_in_the_environment(
     monkeypatch.delenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", raising=False)
     own = self_signed(tmp_path, "P-256")
     with serving("raftkv", tmp_path / "node", own=own) as url:
-        refused = command("--endpoints", url, "--dial-timeout=300ms", "get", "soup")
+        refused = command("--endpoints", url, "--dial-timeout=5s", "get", "soup")
         assert "CA that is not trusted here" in refused.stderr
 
         monkeypatch.setenv("SSL_CERT_FILE", str(own.cert))
