@@ -74,14 +74,15 @@ def test_a_node_starts_again_after_a_disk_error_in_its_first_start(tmp_path: Pat
 
 
 def test_a_single_node_acknowledges_no_write_that_its_disk_refused(tmp_path: Path) -> None:
+    """The log calls fdatasync only after a pause, in which it has saved the commit index without a sync."""
     require_strace()
     with (
         LocalCluster.create(tmp_path / "cluster", nodes=1, proxy=False, command=COMMAND, with_reaper=True) as cluster,
-        Traffic(list(cluster.endpoints.values()), writers=2, pause_s=0.0, timeout_s=20.0) as traffic,
+        Traffic(list(cluster.endpoints.values()), writers=1, pause_s=0.15, timeout_s=20.0) as traffic,
     ):
         cluster.up()
         cluster.stop(cluster.names[0])
-        for call, number in (("fdatasync", 10), ("pwrite64", 33)):
-            is_reached = fail_node(cluster, traffic, call, number, writes=3_000)  # One call may write several entries.
+        for call, number in (("fdatasync", 10), ("pwrite64", 45)):
+            is_reached = fail_node(cluster, traffic, call, number, writes=500)
             assert is_reached, f"{call} {number} was never reached"
         assert traffic.counts.acknowledged > 20
