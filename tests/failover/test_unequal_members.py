@@ -92,6 +92,8 @@ def test_a_stop_lasts_as_long_as_the_clocks_of_a_quorum_say(cluster: LocalCluste
         kv.put("a" * 1000, "Long keys wait for the cluster version.")
         kv.put("short", "", ttl=600)
         kv.put("long", "", ttl=3600)
+        with raftkv.connect(cluster.endpoint(cluster.wait_for_leader()), timeout=WAIT_S) as leader:
+            leader.require("long")  # A TTL begins when the leader has applied the grant, which it may defer.
         cluster.stop("n2")
         kv.put("only n1 can win the next election", "")
         cluster.kill("n1", "n3")
