@@ -44,6 +44,7 @@ from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_
 from raftkv.state.mvcc.memory_index import MemoryIndex
 from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
+from raftkv.system.disk import disk_errors
 from raftkv.system.memory_limit import memory_limit_bytes
 
 DATA_FILE = "data.mdb"
@@ -459,6 +460,9 @@ class Environment:
 
 def _open(path: Path, map_bytes: int) -> lmdb.Environment:
     """Open LMDB's environment. A lock file that belongs to another data file is replaced."""
+    with disk_errors(f"cannot create {path}"):
+        if not path.exists():  # py-lmdb would give it the mode of the files, so that only root could enter it.
+            path.mkdir(mode=0o700)
     while True:
         env = lmdb.open(
             str(path),
