@@ -12,6 +12,7 @@ import pytest
 import raftkv
 from tests.client.test_lease import TTL_S, revoke, wait_for_count
 from tests.client.test_lock import etcdctl, in_vain
+from tests.needs import needs
 from tests.support import wait_for
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
@@ -118,6 +119,7 @@ async def test_the_async_client_supports_elections(endpoint: str, name: str) -> 
         assert await kv.count(prefix=f"{name}/") == 1
 
 
+@needs("etcdctl")
 def test_elections_work_together_with_etcdctl(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with etcdctl(endpoint, "elect", name, "theirs") as theirs:
         wait_for(lambda: kv.count(prefix=f"{name}/") == 1, "etcdctl does not lead")

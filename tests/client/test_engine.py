@@ -93,7 +93,8 @@ async def test_operations_of_several_threads_share_batches(store: FakeStore, mon
 
     def submit_and_tell(engine: Engine, operation: Operation[Any]) -> None:
         submit(engine, operation)
-        submitted.append(operation)
+        if engine is kv._runner._engine:  # Clients of other tests might still renew their leases.
+            submitted.append(operation)
 
     def callers(kv: raftkv.Client) -> None:
         from concurrent.futures import ThreadPoolExecutor
@@ -101,9 +102,9 @@ async def test_operations_of_several_threads_share_batches(store: FakeStore, mon
         with ThreadPoolExecutor(20) as threads:
             list(threads.map(lambda i: kv.put(f"k{i}", "v", timeout=WAIT_S), range(20)))
 
-    monkeypatch.setattr(Engine, "submit", submit_and_tell)
     store.gate.clear()
     with raftkv.connect(store.address) as kv:
+        monkeypatch.setattr(Engine, "submit", submit_and_tell)
         work = asyncio.create_task(asyncio.to_thread(callers, kv))
         await eventually(lambda: len(store.batches) == 1 and len(submitted) == 20)
         store.gate.set()
