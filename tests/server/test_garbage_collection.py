@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterator
-from itertools import pairwise
 
 import pytest
 
@@ -22,13 +21,11 @@ def every_collection_is_long() -> Iterator[None]:
 
 @pytest.mark.usefixtures("every_collection_is_long")
 def test_collections_skip_old_objects_after_a_few_long_ones() -> None:
-    frozen = []
     kept = []
     for _ in range(FREEZES_MAX + 2):
         kept.append([[] for _ in range(1_000)])
         gc.collect()
-        frozen.append(gc.get_freeze_count())
 
-    growth = [after - before for before, after in pairwise(frozen)]
-    assert min(growth[: FREEZES_MAX - 1]) >= 1_000
-    assert max(growth[FREEZES_MAX - 1 :]) <= 0
+    collected = set(map(id, gc.get_objects()))  # This leaves out frozen objects.
+    counts = [sum(id(one) in collected for one in group) for group in kept]
+    assert counts == [0] * FREEZES_MAX + [1_000] * 2
