@@ -264,7 +264,7 @@ def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes
     with _directory_for_copy(scratch) as copy:
         with DataDir.held(data_dir, advice=_SNAPSHOT_ADVICE):
             machine = _open_copy(data_dir, copy)
-        with closing(machine), closing(machine.prepare_snapshot().stream()) as sealed:
+        with closing(machine), machine.prepare_snapshot() as prepared, closing(prepared.stream()) as sealed:
             yield exported(sealed)
 
 
