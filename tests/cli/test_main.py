@@ -118,18 +118,13 @@ def test_an_unreachable_server_is_reported_with_the_reason(raftkv: Command, dead
     assert health.err.decode().endswith("Error: unhealthy cluster\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words", ["watch a", "lock a", "elect a b", "elect -l a", "make-mirror DEAD", "migrate DEAD", "check perf"]
 )
 def test_all_commands_report_an_unreachable_server_alike(raftkv: Command, dead_endpoint: str, words: str) -> None:
-    for timeout in (
-        "300ms",
-        "5s",
-    ):  # Some commands wait for the whole timeout, and a refusal takes time on a slow host.
-        flags = ("--endpoints", dead_endpoint, "--dial-timeout", "300ms", "--command-timeout", timeout)
-        outcome = raftkv(*flags, *words.replace("DEAD", dead_endpoint).split())
-        if b"refused" in outcome.err:
-            break
+    flags = ("--endpoints", dead_endpoint, "--dial-timeout", "2s", "--command-timeout", "2s")
+    outcome = raftkv(*flags, *words.replace("DEAD", dead_endpoint).split())
     assert (outcome.code, outcome.err.decode()) == (
         1,
         f"Error: cannot connect to {dead_endpoint}: connection refused\n",

@@ -32,7 +32,7 @@ from tests.compat.packages import FetchError
 from tests.compat.releases import DISTRIBUTIONS, use
 from tests.compat.sessions import results_of
 from tests.compat.suites import SUITES, SuiteError
-from tests.compat.systems import has_etcd, has_gateway
+from tests.compat.systems import has_etcd
 
 HOME = Path(".raftkv/compat").absolute()
 
@@ -55,11 +55,8 @@ def main() -> int:
                 theirs = results_of(one, "etcd", HOME)
                 _tell_of_baseline(name, [] if arguments.etcd else baseline.get(name, []), passes(theirs))
                 baseline[name] = passes(theirs)
-            if one.needs_http and not has_gateway():
-                say(f"{name} is not asked about raftkv: it has no JSON gateway yet")
-            else:
-                ours = results_of(one, "raftkv", HOME)
-                comparisons.append(compare(name, baseline[name], ours, EXPECTED[name]))
+            ours = results_of(one, "raftkv", HOME)
+            comparisons.append(compare(name, baseline[name], ours, EXPECTED[name]))
     except (FetchError, SuiteError) as error:
         say(f"Error: {error}")
         return 1

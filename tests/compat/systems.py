@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -63,11 +61,3 @@ def running(name: str, directory: Path, *, nodes: int = 3, http: bool = False) -
 
 def has_etcd() -> bool:
     return shutil.which("etcd") is not None and shutil.which("etcdctl") is not None
-
-
-def has_gateway() -> bool:
-    """Whether `raftkv serve` supports a JSON gateway."""
-    shown = subprocess.run(
-        [sys.executable, "-m", "raftkv", "serve", "--help"], capture_output=True, text=True, timeout=60
-    )
-    return HTTP_FLAG in shown.stdout
