@@ -6,6 +6,7 @@ import gc
 import logging
 import os
 import signal
+import sys
 from collections.abc import Generator, Iterator
 from dataclasses import is_dataclass
 from enum import Enum
@@ -20,6 +21,10 @@ PARAMETER_CHARACTERS_MAX = 60
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 # grpcio would print a line into the report whenever a test stops a server.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+# Tests start released versions and installed packages hundreds of times. Compile what they import, and only once.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+os.environ["PIP_COMPILE"] = "false"
+sys.dont_write_bytecode = False
 
 
 def pytest_configure() -> None:

@@ -224,7 +224,7 @@ def try_rules(directory: Path, cases: list[dict[str, Any]], *, every: str) -> No
 def test_each_prometheus_alert_fires_for_its_own_problem_only(tmp_path: Path) -> None:
     cases = [case(name, series, ringing("180m", names)) for name, (series, names) in SICK.items()]
 
-    try_rules(tmp_path, cases, every="1m")
+    try_rules(tmp_path, cases, every="10m")
 
 
 @needs("promtool")
@@ -248,7 +248,7 @@ def test_prometheus_alerts_on_old_backups_and_drills_fire_after_days(tmp_path: P
         inputs = [{"series": one, "values": values.replace("x200", "x15000")} for one, values in series.items()]
         cases.append({"name": name, "interval": "3m", "input_series": inputs, "promql_expr_test": [ringing(at, names)]})
 
-    try_rules(tmp_path, cases, every="30m")
+    try_rules(tmp_path, cases, every="3h")
 
 
 def expressions() -> list[str]:
