@@ -375,6 +375,10 @@ def test_a_node_with_different_data_refuses_requests_while_the_others_serve() ->
         falsify_last_write(cluster.data_path("n3") / "state", b"k", b"wrong")
         cluster.start()
         cluster.wait_ready()
+        watch = rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=b"k")).SerializeToString()
+        watching = apis["n3"].channel.unary_stream("/etcdserverpb.Watch/Watch")(
+            watch, timeout=PATIENCE_S, wait_for_ready=True
+        )
         wrong = apis["n3"].call("etcdserverpb.Maintenance", "Status", rpc_pb2.StatusRequest()).header.member_id
 
         raised = [(wrong, CORRUPT)]
@@ -388,6 +392,9 @@ def test_a_node_with_different_data_refuses_requests_while_the_others_serve() ->
         wait_for(lambda: apis["n3"].kv(get) == refused, timeout_s=PATIENCE_S)
         assert apis["n3"].kv(rpc_pb2.RangeRequest(key=b"k", serializable=True)) == refused
         assert apis["n3"].kv(rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=get)])) == refused
+        assert apis["n3"].call(MAINTENANCE, "Snapshot", rpc_pb2.SnapshotRequest()) == refused
+        with pytest.raises(grpc.RpcError, match="etcdserver: corrupt cluster"):
+            list(watching)
         assert not isinstance(apis["n1"].put(b"other", b"v"), Failed)
         with raftkv.connect([cluster.endpoint("n3"), cluster.endpoint("n1")], timeout=PATIENCE_S) as kv:
             with kv.watch("k", revision=1) as events:
