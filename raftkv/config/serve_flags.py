@@ -41,6 +41,8 @@ SWITCH: Final = ""
 NUMBERS: Final = ("N", "BYTES", "MS", "SECONDS", "YEARS")
 LISTS: Final = ("HOSTS", "NAMES", "SUITES", "WHERE,...")
 RETENTION: Final = "HOURS|DURATION|N"
+EMPTY: Final = ""
+ZERO: Final = r"0+(ns|us|ms|s|m|h)?"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,7 @@ class ServeFlag:
         shown: describes in --help what happens without the flag.
         etcd_name: another name that some versions of etcd use.
         default: only for a flag that is not simply copied to a field. `raftkv.cli.serve.node_config` interprets it.
+        unset: pattern of the values that count as a missing flag. Launchers of etcd pass them for its default.
     """
 
     name: str
@@ -85,6 +88,7 @@ class ServeFlag:
     shown: str = ""
     etcd_name: str = ""
     default: str | bool | tuple[()] | None = None
+    unset: str | None = None
 
     @property
     def key(self) -> str:
@@ -218,7 +222,11 @@ GENERAL: Final = (
         allowed=Range(50, ELECTION_TIMEOUT_MS_MAX, "ms"),
     ),
     ServeFlag(
-        "--snapshot-count", "N", "Number of log entries to keep for slow followers.", allowed=Range(1, 10**9, "entries")
+        "--snapshot-count",
+        "N",
+        "Number of log entries to keep for slow followers.",
+        allowed=Range(1, 10**9, "entries"),
+        unset=ZERO,
     ),
     ServeFlag(
         "--quota-backend-bytes",
@@ -248,12 +256,14 @@ GENERAL: Final = (
         field="watch_progress_notify_interval_s",
         allowed=Range(100, DAY_MS, "ms"),
         etcd_name="--experimental-watch-progress-notify-interval",
+        unset=ZERO,
     ),
     ServeFlag(
         "--auto-compaction-mode",
         ("periodic", "revision"),
         "Meaning of --auto-compaction-retention: a time (periodic) or a number of revisions (revision).",
         default="periodic",
+        unset=EMPTY,
     ),
     ServeFlag(
         "--auto-compaction-retention",
@@ -261,6 +271,7 @@ GENERAL: Final = (
         "Auto compaction: how much key history to keep, as a time or a number of revisions; 0: keep everything. "
         "Unless 0 is passed expressly, an almost full store still compacts for a cache or for workers.",
         default="0",
+        unset=EMPTY,
     ),
     ServeFlag(
         "--limit-history",
@@ -276,12 +287,13 @@ GENERAL: Final = (
         allowed=Range(0, 30 * DAY_MS, "ms"),
         etcd_name="--experimental-corrupt-check-time",
     ),
-    ServeFlag("--log-level", tuple(LOG_LEVELS), "Log only messages of this level and above."),
+    ServeFlag("--log-level", tuple(LOG_LEVELS), "Log only messages of this level and above.", unset=EMPTY),
     ServeFlag("--debug", SWITCH, "The same as --log-level debug.", default=False),
     ServeFlag(
         "--log-format",
         ("console", "json"),
         "Log format: console (text), or json (one JSON object per line, with etcd's field names).",
+        unset=EMPTY,
     ),
     ServeFlag(
         "--log-outputs",
@@ -379,13 +391,15 @@ TIE_BREAKER: Final = (
 )
 
 
-def _tls(field: str, value: str, *, clients: str = "", peers: str = "", shown: str = "") -> tuple[ServeFlag, ServeFlag]:
+def _tls(
+    field: str, value: str, *, clients: str = "", peers: str = "", shown: str = "", unset: str | None = None
+) -> tuple[ServeFlag, ServeFlag]:
     """Return the two flags that set a field of `TlsConfig`, for clients and for peers. `clients` and `peers` are their
     help texts. A flag without a help text is left out of `CLIENT_TLS` or `PEER_TLS`.
     """
     return (
-        ServeFlag(TlsConfig().flag(field), value, clients, field, shown=shown),
-        ServeFlag(TlsConfig(is_for_peers=True).flag(field), value, peers, field, shown=shown),
+        ServeFlag(TlsConfig().flag(field), value, clients, field, shown=shown, unset=unset),
+        ServeFlag(TlsConfig(is_for_peers=True).flag(field), value, peers, field, shown=shown, unset=unset),
     )
 
 
@@ -449,6 +463,7 @@ _TLS: Final = (
         "self_signed_cert_validity",
         "YEARS",
         clients="Validity period of the certificates that --auto-tls and --peer-auto-tls create.",
+        unset=ZERO,
     ),
     _tls(
         "tls_min_version", "VERSION", clients=f"Minimum TLS version, also between members: {' or '.join(TLS_VERSIONS)}."

@@ -197,6 +197,7 @@ def test_defaults_of_etcds_flags_are_accepted(configured: Callable[..., ServerCo
             {"auto_compaction_s": 0.0, "auto_compaction_revisions": 1000},
         ),
         ("--log-level fatal", {"log_level": "fatal"}),
+        ("--log-level WARN", {"log_level": "warn"}),
         ("--debug", {"log_level": "debug"}),
         ("--log-format json", {"log_format": "json"}),
         ("--enable-drills=true", {"enable_drills": True}),
@@ -211,6 +212,24 @@ def test_flag_values_that_etcd_accepts_are_accepted(
     config = configured(*flags.split())
 
     assert {name: getattr(config, name) for name in expected} == expected
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--snapshot-count 5 --snapshot-count 0",
+        "--watch-progress-notify-interval 0",
+        "--experimental-watch-progress-notify-interval 0s",
+        "--self-signed-cert-validity 0",
+        "--auto-compaction-mode= --auto-compaction-retention=",
+        "--log-level= --log-format=",
+        "--config-file zeros.yml",
+    ],
+)
+def test_zeros_and_empty_values_with_which_etcd_starts_select_the_default(configured, flags):
+    Path("zeros.yml").write_text("snapshot-count: 0\nwatch-progress-notify-interval: 0\n")
+
+    assert configured(*flags.split()) == configured()
 
 
 def test_joining_a_cluster_without_other_members_is_refused(servers: Servers) -> None:

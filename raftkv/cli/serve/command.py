@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import textwrap
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -113,7 +114,7 @@ def _as_argument(flag: ServeFlag, default: Any) -> Any:
 
 def _type_of(flag: ServeFlag) -> Any:
     if isinstance(flag.value, tuple):
-        return click.Choice(flag.value)
+        return click.Choice(flag.value, case_sensitive=False)
     if flag.value == "DURATION":
         return Duration(zero=flag.allowed is None or flag.allowed.or_zero or flag.allowed.low == 0)
     if flag.value in NUMBERS:
@@ -129,6 +130,7 @@ SECTIONS = {
 }
 """The sections of --help that follow the general options."""
 SECTION_OPTIONS = [option for options in SECTIONS.values() for option in options]
+UNSET = {one.key: one.unset for one in (*GENERAL, *CLIENT_TLS, *PEER_TLS) if one.unset is not None}
 
 
 class EtcdOption(click.Option):
@@ -169,6 +171,9 @@ class ServeCommand(click.Command):
         words = gather(args, options, os.environ)
         notes = etcd_flags.judge(one for one in words.given if isinstance(options[one.name], EtcdOption))
         ours = [one for one in words.given if not isinstance(options[one.name], EtcdOption)]
+        last = {str(options[one.name].name): one.value for one in ours}
+        unset = {key for key, value in last.items() if key in UNSET and re.fullmatch(UNSET[key], value)}
+        ours = [one for one in ours if options[one.name].name not in unset]
         where = {str(options[one.name].name): one.where for one in ours}
         ctx.obj = ParsedFlag(notes + words.notes, where)
         try:
