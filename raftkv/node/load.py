@@ -9,9 +9,10 @@ from typing import Final
 
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.node.health.health import Health, Severity
+from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.lags import Lags
 from raftkv.node.health.peer_loads import PeerLoads
-from raftkv.node.health.serving import Serving
+from raftkv.node.health.serving import ISOLATED, Serving
 from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits, Stragglers
 from raftkv.node.requests.requests import Requests
@@ -43,16 +44,18 @@ class Load:
         self.peer_loads = PeerLoads(raft)
         self.lags = Lags(raft, self._loop.time())
         self.serving = Serving(raft, timeout_s=raft.configured_timeout_ticks * tick_s)
+        self.isolation = Isolation(raft, timeout_s=raft.configured_timeout_ticks * tick_s)
         self._stragglers = Stragglers(raft)
         self._bad_link_until = -math.inf
         self.health = Health()
 
     @property
     def needs_every_tick(self) -> bool:
-        return self._monitor is not None and self._monitor.is_watching
+        return self._monitor is not None and (self._monitor.is_watching or bool(self.serving.reason))
 
     def handle(self, event: PeerEvent) -> None:
         self.lags.handle(event)
+        self.isolation.handle(event)
         match event:
             case PeerLoad(node, backlog_s):
                 if backlog_s and (event.member or node) in self._unhelped():
@@ -87,7 +90,14 @@ class Load:
         if self._monitor is not None and self._monitor.is_on:
             signs, serving = self._monitor.signs, self.serving
             unanswered_s = requests.overdue_s(passed_s)
-            serving.tick(passed_s, signs, done_index=done_index, unanswered_s=unanswered_s, round_trip_s=round_trip_s)
+            serving.tick(
+                passed_s,
+                signs,
+                done_index=done_index,
+                unanswered_s=unanswered_s,
+                round_trip_s=round_trip_s,
+                is_isolated=self.isolation.tick(passed_s),
+            )
             requests.stand_aside(serving.refusal, can_read=signs.apply_wait_s < serving.patience_s / 2)
 
     def snapshot_wanted(self, node: NodeId) -> None:
@@ -101,7 +111,7 @@ class Load:
         health = self._monitor.look(self._raft, apply_queued_index=apply_queued_index, loop_lag_s=loop_lag_s)
         if self._loop.time() < self._bad_link_until:
             health = Health(max(health.severity, Severity.SLOW), (*health.reasons, BAD_LINK))
-        if reason := self.serving.reason:
+        if (reason := self.serving.reason) not in ("", ISOLATED):  # The others might be the ones that have failed.
             health = Health(max(health.severity, Severity.SLOW), (*health.reasons, f"it refuses requests: {reason}"))
         self.health = health
         self._raft.set_severity(self.peer_loads.severity_for_raft(health.severity, self._monitor.judge.strain))

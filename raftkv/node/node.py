@@ -485,6 +485,7 @@ class Node:
                     return
                 self.flight.heard(event.messages)
                 self.peers.received(event.messages)
+                self.load.isolation.received(event.messages[0].sender)
                 for message in event.messages:
                     if self.load.pacer.is_full and isinstance(message, AppendRequest) and message.entries:
                         self.load.pacer.ignored(max(0, message.commit_index - self._raft.last_index))

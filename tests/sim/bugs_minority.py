@@ -7,6 +7,7 @@ from collections import defaultdict
 from typing import Any
 
 from raftkv.node.health import round_trips
+from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.leader_link import LeaderLink
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.load import Load
@@ -29,6 +30,16 @@ def a_clone_displaces_its_member(plant: Planter) -> None:
 @bug(0, tier=4, seed=24)
 def a_member_with_a_hanging_disk_keeps_its_clients(plant: Planter) -> None:
     plant(Load, "check_serving", nothing)
+
+
+@bug(0, tier=4, seed=15)
+def a_member_that_is_cut_off_keeps_its_watches(plant: Planter) -> None:
+    plant(Isolation, "tick", nothing)
+
+
+@bug(0, tier=4, seed=35)
+def a_long_election_timeout_hides_that_a_member_is_cut_off(plant: Planter) -> None:
+    plant(Isolation, "_measure_silence", nothing)
 
 
 @bug(0, tier=4, seed=354, is_rare=True)

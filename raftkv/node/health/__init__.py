@@ -2,6 +2,7 @@
 
 - `health.py` and `watchdogs.py` decide whether this node is healthy enough to lead.
 - `serving.py` decides whether it should send its clients to other members.
+- `isolation.py` decides whether the others might continue without it.
 - `leader_link.py` finds a leader whose link is much slower than the others.
 - `former_leaders.py` finds a replaced leader that cannot learn of its successor.
 - `round_trips.py` decides which links the time limits follow.

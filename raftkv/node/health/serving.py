@@ -11,7 +11,8 @@ the leader. If all members are slow, or the quorum needs this follower, the lead
 leader does not stand aside, and neither does the follower of a leader that is too old to report.
 
 Without a processor, a member counts few ticks, and would notice very late that it is cut off. It therefore stands aside
-in any role while it has lost its connections to the leader and to a quorum.
+in any role while it has lost its connections to the leader and to a quorum. So does an isolated member
+(`isolation`).
 
 Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
 report their own timeouts for this.
@@ -42,6 +43,7 @@ LEADER_WAIT_KEPT_S: Final = 3.0
 UNANSWERED_KEPT_S: Final = 2.0
 """How long a member stands aside after an unanswered write. Only a new write can show that it has recovered."""
 STARVED: Final = "its process gets too little processor time"
+ISOLATED: Final = "it is cut off from the other members"
 MARK_EVERY_S: Final = 0.05
 MARKS_MAX: Final = 1200
 """Older marks are dropped, so a wait for entries counts up to a minute or more."""
@@ -101,7 +103,14 @@ class Serving:
         self.reports.pop(node, None)
 
     def tick(
-        self, passed_s: float, signs: HealthSample, *, done_index: int, unanswered_s: float, round_trip_s: float
+        self,
+        passed_s: float,
+        signs: HealthSample,
+        *,
+        done_index: int,
+        unanswered_s: float,
+        round_trip_s: float,
+        is_isolated: bool = False,
     ) -> None:
         """Decide again.
 
@@ -111,6 +120,7 @@ class Serving:
             done_index: the last entry that is applied, or that is only held back because no request needs it.
             unanswered_s: for how long the oldest write is overdue.
             round_trip_s: the round trip to the leader.
+            is_isolated: see `isolation`.
         """
         raft = self._raft
         self._now_s += passed_s
@@ -127,9 +137,9 @@ class Serving:
             if unanswered_s > self.patience_s:
                 self._unanswered_until = self._now_s + UNANSWERED_KEPT_S
             reason = self._longer_wait(signs, behind_s, local_s)
-        if signs.starved_s > PATIENCE_S and self._has_caught_up and self._is_isolated():
+        if signs.starved_s > PATIENCE_S and self._has_caught_up and self._is_disconnected():
             reason = STARVED
-        self._set_reason(reason)
+        self._set_reason(reason or (ISOLATED if is_isolated else ""))
 
     def _longer_wait(self, signs: HealthSample, behind_s: float, local_s: float) -> str:
         """Return the cause of a wait that is too long, if any. `local_s` is the patience without a round trip."""
@@ -142,7 +152,7 @@ class Serving:
             return "it is behind the other members"
         return "its writes do not reach the leader" if self._now_s < self._unanswered_until else ""
 
-    def _is_isolated(self) -> bool:
+    def _is_disconnected(self) -> bool:
         raft = self._raft
         if raft.leader in self._connected or not raft.membership.voters:
             return False

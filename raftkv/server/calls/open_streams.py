@@ -78,11 +78,11 @@ class OpenStreams(Generic[S]):
         connection, wants_leader = call.connection, requires_leader(call)
         if self._is_stopping:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
-        if self._serving is not None and self._serving.refusal:
-            raise Unavailable(self._serving.refusal, outcome=Outcome.NOT_APPLIED)
         # Accept streams during a short election, because etcd's clients give up a watch after this error.
         if wants_leader and self._leaderless >= LEADERLESS_TIMEOUTS and not self._has_leader():
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
+        if self._serving is not None and self._serving.refusal:
+            raise Unavailable(self._serving.refusal, outcome=Outcome.NOT_APPLIED)
         if self._counts[connection] >= self._per_connection_max:
             raise ResourceExhausted(self._too_many.format(count=self._per_connection_max))
         self._streams[stream] = wants_leader

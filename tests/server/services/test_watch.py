@@ -225,6 +225,23 @@ def test_a_watch_that_requires_a_leader_ends_when_the_leader_is_lost() -> None:
 
 
 @pytest.mark.long
+def test_a_member_that_is_cut_off_ends_all_watches_and_takes_new_ones_after_its_return():
+    """A waiter for a lock would otherwise stay first in the queue, with a lease that it renews elsewhere."""
+    with LocalCluster.temporary(nodes=3) as cluster:
+        cluster.up()
+        api = Api(cluster.endpoints["n1"])
+        with watching(api) as stream:
+            assert stream.created(b"a").created
+            cluster.partition("n1|n2,n3")
+            assert "use another member" in stream.next(20.0).text
+        cluster.heal()
+        wait_for(lambda: not isinstance(api.put(b"a", b"v"), Failed))
+        with watching(api) as stream:
+            assert stream.created(b"a").created
+        api.close()
+
+
+@pytest.mark.long
 def test_watches_do_not_delay_the_stop_of_a_node(servers: Servers) -> None:
     server = servers.start().ready()
     api = Api(server.endpoint)

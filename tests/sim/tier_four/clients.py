@@ -27,6 +27,8 @@ FAILOVER_S = 1.0
 """Further time after the leader's process has ended or stopped."""
 HANDOVER_S = 3.0
 """Further time after any other fault of the leader has begun, because the members must measure it first."""
+LEAVE_S = 4.0
+"""Time in which a member that is cut off must end its watches."""
 LEASE_TTL_S = 6
 RETRY_S = 0.1
 RECONNECT_S = 0.5
@@ -129,6 +131,15 @@ class Clients:
         self._cluster.checks.acknowledged.add(key)
         if not (await self.demand(paths.RANGE, key=key, count_only=True)).count:
             raise Violation("acknowledged writes stay", f"{key} is missing")
+
+    async def leave_watch(self, host: Host) -> None:
+        """Watch as a lock of etcd's client does, without requiring a leader. Only an error moves it to another member."""
+        request = rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=b"lock"))
+        with suppress(PeerError), closing(await dial(f"{host.address}:2379", paths.WATCH)) as stream:
+            stream.send(request.SerializeToString())
+            await asyncio.wait([stream.ended], timeout=LEAVE_S)
+            if not stream.ended.done():
+                raise Violation("a member that is cut off ends its watches", f"{host.name} at {self._now():.2f} s")
 
     # Keys with a TTL
 

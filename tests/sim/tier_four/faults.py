@@ -61,6 +61,12 @@ class Faults:
         round_trip_s = self._rng.choice((0.1, 0.3, 0.6, 1.8))
         self._begin(host, f"a round trip of {round_trip_s} s").round_trip_s = round_trip_s
 
+    async def cut_link(self, host: Host) -> None:
+        """Only clients still reach the host. One of them watches keys there."""
+        self._begin(host, "it is cut off", FAILOVER_S)
+        self._network.cut.add(host.address)
+        self._tasks.append(self._clients.spawn(self._clients.leave_watch(host)))
+
     async def slow_disk(self, host: Host) -> None:
         sync_s = self._rng.choice((0.05, 0.2, 1.0))
         self._begin(host, f"a sync takes about {sync_s} s").sync_s = sync_s
@@ -98,7 +104,13 @@ class Faults:
             host.start()
 
     async def other_flags(self, host: Host) -> None:
-        flags = self._rng.choice(FLAGS)
+        self._restart_with(host, self._rng.choice(FLAGS))
+
+    async def long_timeout(self, host: Host) -> None:
+        """With the usual heartbeats, this member can stay the leader."""
+        self._restart_with(host, {"election_timeout_ms": self._rng.choice((1000, 5000, 20_000))})
+
+    def _restart_with(self, host: Host, flags: dict[str, object]) -> None:
         self._begin(host, f"{flags}", 0.0)
         self._crash(host)
         host.config = replace(host.config, **flags)
@@ -148,6 +160,7 @@ class Faults:
         for clone in self._cluster.clones:
             clone.crash()
         self._network.hardware.clear()
+        self._network.cut.clear()
         self._clients.frozen.clear()
         self._clients.narrow.clear()
         for host, config in self._configs.items():

@@ -170,6 +170,9 @@ class ShapedNetwork(Network):
             return 0.0
         return max(self.hardware[one].round_trip_s, self.hardware[other].round_trip_s)
 
+    def is_cut(self, one: str, other: str) -> bool:
+        return CLIENTS not in (one, other) and super().is_cut(one, other)
+
     def wire(self, sender: str, receiver: str) -> Wire:
         if sender in (CLIENTS, receiver) or receiver == CLIENTS:
             return self.hardware[CLIENTS].outgoing

@@ -26,6 +26,8 @@ LONG_EVERY = 50
 """One in so many seeds lasts for `LONG_S`, which is more than the timeouts of snapshots and of pacing."""
 FAR_EVERY = 10
 """One in so many seeds has a failover beside a distant member, if it can. By chance, this would hardly ever happen."""
+CUT_EVERY = 10
+"""In one of so many seeds, the sick members are cut off, some of them as the leader and with other flags."""
 ADAPT_S = 11.0
 """Time in which the members have measured the longest round trip three times."""
 RETURN_S = 3.0
@@ -100,6 +102,10 @@ class Run(tier_three.Run):
         hosts, plan = self._cluster.hosts, []
         if leader in sick and len(sick) > 1 and self.seed % FAR_EVERY == 1:
             return [(0.0, "distant_link", sick[-1]), (ADAPT_S, rng.choice(DEATHS), leader)]
+        if self.seed % CUT_EVERY == 5:
+            plan += [(0.0, rng.choice(("other_flags", "long_timeout")), host) for host in sick if rng.random() < 0.7]
+            plan += [(1.5, "leadership", host) for host in rng.sample(sick, rng.randint(0, 1))]
+            return plan + [(3.0, "cut_link", host) for host in sick]
         for host in sick:
             if host is leader and len(sick) > 1 and rng.random() < 0.4:
                 plan.append((rng.uniform(3.0, 8.0), rng.choice(DEATHS), host))
