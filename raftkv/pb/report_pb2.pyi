@@ -299,14 +299,16 @@ class Load(_message.Message):
     def __init__(self, puts: _Optional[int] = ..., deletes: _Optional[int] = ..., ranges: _Optional[int] = ..., txns: _Optional[int] = ..., proposals_pending: _Optional[int] = ..., watches: _Optional[int] = ..., watches_behind: _Optional[int] = ..., compact_revision: _Optional[int] = ...) -> None: ...
 
 class Memories(_message.Message):
-    __slots__ = ("events", "since", "backup_at")
+    __slots__ = ("events", "since", "backup_at", "crashes")
     EVENTS_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     BACKUP_AT_FIELD_NUMBER: _ClassVar[int]
+    CRASHES_FIELD_NUMBER: _ClassVar[int]
     events: int
     since: float
     backup_at: float
-    def __init__(self, events: _Optional[int] = ..., since: _Optional[float] = ..., backup_at: _Optional[float] = ...) -> None: ...
+    crashes: int
+    def __init__(self, events: _Optional[int] = ..., since: _Optional[float] = ..., backup_at: _Optional[float] = ..., crashes: _Optional[int] = ...) -> None: ...
 
 class Drill(_message.Message):
     __slots__ = ("at", "passed", "passed_at", "outage", "summary")

@@ -11,7 +11,7 @@ from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy
 from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
-from raftkv.diagnosis.doctor.symptoms import lag_with_cause, slow_link
+from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
@@ -29,6 +29,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     yield from _out_of_reach(cluster)
     yield from _trailing(cluster)
     yield from _sick(cluster)
+    yield from _crashing(cluster)
     yield from _alarms(cluster)
     yield from _cut(cluster)
     yield from _slow_links(cluster)
@@ -99,6 +100,17 @@ def _sick(cluster: Cluster) -> Iterator[Finding]:
                 what=f"{report.name} is unhealthy: {'; '.join(report.reasons)}",
                 why="an unhealthy member should not be the leader, so fewer members can take over",
                 mend="remove this cause on its host; to see when the problem began: raftkv why --all",
+            )
+
+
+def _crashing(cluster: Cluster) -> Iterator[Finding]:
+    for member in cluster.members:
+        if text := crash_loop(member):
+            yield Finding(
+                check="health",
+                what=f"{member.name}: {text}",
+                why="it might be down again when another member fails",
+                mend=f"read the log of {member.name}, and check whether its supervisor or a memory limit ends it",
             )
 
 
@@ -178,12 +190,14 @@ def _cut(cluster: Cluster) -> Iterator[Finding]:
 def _slow_links(cluster: Cluster) -> Iterator[Finding]:
     for member in cluster.members:
         if text := slow_link(cluster, member):
-            yield Finding(
-                check="link",
-                what=f"{member.name}: {text}",
-                why="its clients wait longer, and so do all writes once the quorum needs this member",
-                mend=f"check the distance and the bandwidth between {member.name} and the others",
-            )
+            why = "its clients wait longer, and so do all writes once the quorum needs this member"
+            mend = f"check the distance and the bandwidth between {member.name} and the others"
+            if member.node == cluster.leader:
+                why, mend = (
+                    "it is the leader, so all clients wait longer",
+                    f"{mend}; meanwhile: raftkv move-leader --to NAME",
+                )
+            yield Finding(check="link", what=f"{member.name}: {text}", why=why, mend=mend)
 
 
 def _timeouts(cluster: Cluster) -> Iterator[Finding]:

@@ -9,6 +9,7 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding
+from raftkv.diagnosis.doctor.symptoms import clock_error_s
 
 DAY_S: Final = 86_400.0
 BACKUP_S: Final = 7 * DAY_S
@@ -19,8 +20,9 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     reports = cluster.reports
     if not reports:
         return
-    now = max(one.clock for one in reports)
-    since = min(one.memories.since for one in reports)
+    on_time = [one.report for one in cluster.members if one.report and not clock_error_s(cluster, one)] or reports
+    now = max(one.clock for one in on_time)
+    since = min(one.memories.since for one in on_time)
     backup_at = max(one.memories.backup_at for one in reports)
     has_archive = any(one.backups for one in reports)  # `backups.py` checks it.
     if not has_archive and now - max(since, backup_at) > BACKUP_S:

@@ -14,7 +14,10 @@ from raftkv.raft.lag import LAG_MAX_S, Lag
 CLOCKS_APART_S: Final = 1.0
 SLOW_LINK_S: Final = 0.25
 """A round trip that even most links between continents stay below."""
+SLOW_LEADER_LINK_S: Final = 0.05
+"""The same for a leader, for whose link all requests wait."""
 SLOW_LINK_RATIO: Final = 3
+CRASHES_MAX: Final = 3
 
 
 def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
@@ -28,8 +31,7 @@ def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
         yield f"needs {duration(backlog_s)} to apply its entries"
     if member.node in slowing_members(cluster):
         yield f"slows writes: {duration(report.pacing.backlog)} to apply"
-    if text := slow_link(cluster, member):
-        yield text
+    yield from filter(None, (slow_link(cluster, member), crash_loop(member)))
     if error_s := clock_error_s(cluster, member):
         yield f"its clock is {duration(abs(error_s))} {'ahead' if error_s > 0 else 'behind'}"
 
@@ -69,8 +71,14 @@ def slow_link(cluster: Cluster, member: Member) -> str:
     links = [link for report in others for link in report.links if not link.trouble]
     own_s = min((link.ping for link in links if link.member == member.node), default=0.0)
     usual_s = min((link.ping for link in links if link.member != member.node), default=own_s)
-    is_slow = own_s > max(SLOW_LINK_S, SLOW_LINK_RATIO * usual_s)
+    limit_s = SLOW_LEADER_LINK_S if member.node == cluster.leader else SLOW_LINK_S
+    is_slow = own_s > max(limit_s, SLOW_LINK_RATIO * usual_s)
     return f"its network link is slow: a round trip takes {duration(own_s)}" if is_slow else ""
+
+
+def crash_loop(member: Member) -> str:
+    crashes = member.report.memories.crashes if member.report is not None else 0
+    return f"its process has crashed or was killed {crashes} times in five minutes" if crashes > CRASHES_MAX else ""
 
 
 def clock_error_s(cluster: Cluster, member: Member) -> float:

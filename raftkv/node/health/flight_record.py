@@ -46,6 +46,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -81,6 +82,7 @@ QUIET_S = 3.0
 PAUSE_MAX_S = 600.0
 REPEATS_MAX = 256
 LAG_WINDOW_S = 1.0
+CRASHES_WINDOW_S = 300.0
 EVERYTHING = 2**62
 RECORD_KIND = "record"
 _VOLATILE = frozenset(
@@ -88,6 +90,7 @@ _VOLATILE = frozenset(
 )
 """These fields are ignored when an event is compared with earlier events to detect a repetition."""
 _BACKUP = b'"kind":"backup"'
+_AFTER_CRASH = re.compile(rb'"previous":\{"ended":"(?!stopped")')
 
 
 class FlightPort(Protocol):
@@ -172,6 +175,15 @@ class FlightRecord:
         """Time of the oldest event that the flight record still contains."""
         self.backup_at = next((_moment_of(line) for line in reversed(earlier) if _BACKUP in line), 0.0)
         """Time at which a client last downloaded a backup of the data; 0 if the flight record contains no backup."""
+        self._crashes_at = [_moment_of(line) for line in earlier if _AFTER_CRASH.search(line)]
+        if self._previous and self._previous.get("kind") != "stopped":
+            self._crashes_at.append(wall())
+
+    @property
+    def recent_crashes(self) -> int:
+        """Number of starts within `CRASHES_WINDOW_S` that did not follow a normal stop."""
+        now = self._wall()
+        return sum(0 <= now - at < CRASHES_WINDOW_S for at in self._crashes_at)
 
     @property
     def events(self) -> int:

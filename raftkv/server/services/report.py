@@ -142,7 +142,9 @@ class ReportService:
             storage=self._storage(await self._history.look()),
             certificates=self._certificates.now(),
             load=self._load(),
-            memories=report_pb2.Memories(events=flight.events, since=flight.since, backup_at=flight.backup_at),
+            memories=report_pb2.Memories(
+                events=flight.events, since=flight.since, backup_at=flight.backup_at, crashes=flight.recent_crashes
+            ),
             drill=await self._last_drill(),
             tie_breaker=self._tie_breaker(),
             spares=self._spares(),

@@ -8,7 +8,7 @@ from rich.console import Console
 from raftkv.cli.diagnosis.top_view import Screen
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.pb.report_pb2 import Lag, NodeReport
-from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, mentions
+from tests.diagnosis.doctor.reports import DAY_S, NOW, cluster_of, healthy, mentions
 
 
 @pytest.mark.parametrize(
@@ -71,3 +71,34 @@ def test_a_slow_link_is_blamed_only_if_the_others_are_fast(usual_s, named):
 
     assert [one["name"] for one in found["members"] if one["symptoms"]] == named
     assert [one["what"][:2] for one in found["findings"]] == named
+
+
+@pytest.mark.parametrize(("far", "named"), [(1, ["n1"]), (3, [])])
+def test_a_moderate_distance_is_a_finding_only_for_the_leader(far, named):
+    reports = healthy()
+    for report in reports.values():
+        for link in report.links:
+            link.ping = 0.1 if far in (report.header.member_id, link.member) else 0
+
+    assert [one.what[:2] for one in examine(cluster_of(reports))] == named
+
+
+def test_a_crash_loop_is_named_while_the_member_runs():
+    reports = healthy()
+    reports["n2"].memories.crashes, reports["n3"].memories.crashes = 3, 4
+
+    found = summary(cluster_of(reports))
+
+    assert [one["name"] for one in found["members"] if one["symptoms"]] == ["n3"]
+    assert [mentions(one["what"], "n3", "crashed") for one in found["findings"]] == [True]
+
+
+@pytest.mark.parametrize("error_days", [40, -40])
+def test_one_wrong_clock_makes_no_backup_or_drill_overdue(error_days):
+    reports = healthy()
+    reports["n1"].clock += error_days * DAY_S
+    for report in reports.values():
+        report.ClearField("drill")
+        report.memories.since, report.memories.backup_at = report.clock, 0
+
+    assert [one.check for one in examine(cluster_of(reports))] == ["clock"]

@@ -234,3 +234,19 @@ def test_an_unchanged_membership_is_not_recorded_again() -> None:
     group.settle()
 
     assert [event["voters"] for event in bench.events if event["kind"] == "members"] == [["n1", "n2"]]
+
+
+def test_starts_after_a_crash_or_a_failure_count_for_five_minutes():
+    lines, counts = [], []
+    for end in ("crash", "stop", "failure", "stop", "crash"):
+        bench = Bench(earlier=lines)
+        bench.record.started()
+        counts.append(bench.record.recent_crashes)
+        if end == "stop":
+            bench.record.stopped()
+        elif end == "failure":
+            bench.record.failed(OSError("no space"))
+        lines += bench.port.kept
+    bench.now += 300
+
+    assert [*counts, bench.record.recent_crashes] == [0, 1, 1, 2, 2, 0]
