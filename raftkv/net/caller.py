@@ -141,8 +141,9 @@ class Caller:
         started = time.monotonic()
         deadline = started + self.timeouts.call_s
         may_log_in_again = True
+        refusals: list[RequestError] = []
         while True:
-            refusals: list[RequestError] = []
+            earlier, refusals = refusals, []
             for at, endpoint in enumerate(self.endpoints):
                 try:
                     # A server might not answer a read, so each remaining endpoint gets an equal share of the time.
@@ -156,7 +157,9 @@ class Caller:
                         may_log_in_again = False
                     elif not _may_try_elsewhere(error, writes):
                         raise _with_hint(error, writes) from None
-                    refusals.append(error)
+                    # The timeout of an attempt that had almost no time must not hide the reason of the earlier ones.
+                    is_hurried = share_s < PAUSE_BETWEEN_ROUNDS_S and isinstance(error, DeadlineExceeded | NoConnection)
+                    refusals.append(earlier[at] if earlier and is_hurried else error)
             is_unreachable = all(isinstance(error, NoConnection) for error in refusals)
             end = min(deadline, started + self.timeouts.dial_s) if is_unreachable else deadline
             if time.monotonic() + PAUSE_BETWEEN_ROUNDS_S >= end:
