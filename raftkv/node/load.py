@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from typing import Final
 
 from raftkv.node.health.flight_record import FlightRecord
@@ -34,7 +35,15 @@ class Load:
         health: the result of the last health check. Without a monitor, the node always counts as healthy.
     """
 
-    def __init__(self, raft: Raft, monitor: HealthMonitor | None, flight: FlightRecord, *, tick_s: float) -> None:
+    def __init__(
+        self,
+        raft: Raft,
+        monitor: HealthMonitor | None,
+        flight: FlightRecord,
+        *,
+        tick_s: float,
+        has_tie_breaker: Callable[[], bool],
+    ) -> None:
         self._loop = asyncio.get_running_loop()
         self._raft = raft
         self._monitor = monitor
@@ -44,7 +53,9 @@ class Load:
         self.peer_loads = PeerLoads(raft)
         self.lags = Lags(raft, self._loop.time())
         self.serving = Serving(raft, timeout_s=raft.configured_timeout_ticks * tick_s)
-        self.isolation = Isolation(raft, timeout_s=raft.configured_timeout_ticks * tick_s)
+        self.isolation = Isolation(
+            raft, timeout_s=raft.configured_timeout_ticks * tick_s, has_tie_breaker=has_tie_breaker
+        )
         self._stragglers = Stragglers(raft)
         self._bad_link_until = -math.inf
         self.health = Health()

@@ -123,7 +123,9 @@ class Node:
         self.cluster_id = cluster_id
         self.inbox = Inbox(loop, self._advance)
         self.flight = flight if flight is not None else FlightRecord(run=incarnation)
-        self.load = Load(raft, monitor, self.flight, tick_s=config.tick_s)
+        self.load = Load(
+            raft, monitor, self.flight, tick_s=config.tick_s, has_tie_breaker=lambda: tie_breaker() is not None
+        )
         self._requests = Requests(
             raft,
             self.load.pacer,

@@ -193,10 +193,8 @@ def _slow_links(cluster: Cluster) -> Iterator[Finding]:
             why = "its clients wait longer, and so do all writes once the quorum needs this member"
             mend = f"check the distance and the bandwidth between {member.name} and the others"
             if member.node == cluster.leader:
-                why, mend = (
-                    "it is the leader, so all clients wait longer",
-                    f"{mend}; meanwhile: raftkv move-leader --to NAME",
-                )
+                why = "it is the leader, so all clients wait longer"
+                mend += "; meanwhile: raftkv move-leader --to NAME"
             yield Finding(check="link", what=f"{member.name}: {text}", why=why, mend=mend)
 
 

@@ -10,6 +10,8 @@ The core counts in its own election timeouts. If those of a quorum are much shor
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raftkv.node.health.serving import PATIENCE_S, WAIT_RATIO
 from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum, is_half, quorum_value
@@ -20,11 +22,14 @@ from raftkv.transport.events import PeerCondition, PeerConnected, PeerDead, Peer
 class Isolation:
     """Watches the contact to the leader and to a quorum. `timeout_s` is the configured election timeout."""
 
-    def __init__(self, raft: Raft, *, timeout_s: float) -> None:
+    def __init__(self, raft: Raft, *, timeout_s: float, has_tie_breaker: Callable[[], bool]) -> None:
         self._raft = raft
+        self._has_tie_breaker = has_tie_breaker
         self._timeouts_s = {raft.node_id: timeout_s}
         """The last report of each member. It stays when the connection is lost."""
         self._now_s = self._cut_off_s = 0.0
+        self._needed_at = 0.0
+        """When the others last had no quorum without this member. After their return, they need time to make contact."""
         self._senders: set[NodeId] = set()
         """The peers from which something has arrived since the last tick."""
         self._received_at: dict[NodeId, float] = {}
@@ -47,14 +52,16 @@ class Isolation:
 
     def tick(self, passed_s: float) -> bool:
         """Advance the time, and return whether this member is isolated."""
+        self._now_s += passed_s
         self._cut_off_s = self._cut_off_s + passed_s if self._raft.is_cut_off else 0.0
-        is_silent = self._timeouts_s[self._raft.node_id] > PATIENCE_S and self._measure_silence(passed_s)
-        return (is_silent or self._cut_off_s > PATIENCE_S) and self._might_others_serve()
+        is_silent = self._timeouts_s[self._raft.node_id] > PATIENCE_S and self._measure_silence()
+        if (is_silent or self._cut_off_s) and not self._might_others_serve():
+            self._needed_at = self._now_s
+        return (is_silent or self._cut_off_s > PATIENCE_S) and self._now_s - self._needed_at > PATIENCE_S
 
-    def _measure_silence(self, passed_s: float) -> bool:
+    def _measure_silence(self) -> bool:
         """Return whether the leader and a quorum have been silent for longer than a quorum would wait."""
         raft, received_at = self._raft, self._received_at
-        self._now_s += passed_s
         received_at.update(dict.fromkeys(self._senders, self._now_s))
         self._senders.clear()
         quorum_at = quorum_value(raft.membership, received_at | {raft.node_id: self._now_s}, unknown=min) or 0.0
@@ -69,4 +76,4 @@ class Isolation:
         if not membership.voters:  # This member is joining.
             return True
         others = set(membership.members) - self._dead - {raft.node_id}
-        return has_quorum(membership, others) or (raft.tie_breaker is not None and is_half(membership, others))
+        return has_quorum(membership, others) or (is_half(membership, others) and self._has_tie_breaker())

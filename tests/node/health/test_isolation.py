@@ -9,11 +9,13 @@ from raftkv.transport.events import PeerCondition, PeerConnected, PeerDead
 from tests.raft.cluster import voters
 
 
-def member(*timeouts_s, **state):
+def member(*timeouts_s, has_tie_breaker=False, **state):
     """Node 1, in a cluster whose voters have these election timeouts."""
     nodes = range(1, len(timeouts_s) + 1)
-    usual = {"node_id": 1, "leader": 0, "is_cut_off": False, "tie_breaker": None, "membership": voters(*nodes)}
-    isolation = Isolation(SimpleNamespace(**usual | state), timeout_s=timeouts_s[0])
+    usual = {"node_id": 1, "leader": 0, "is_cut_off": False, "membership": voters(*nodes)}
+    isolation = Isolation(
+        SimpleNamespace(**usual | state), timeout_s=timeouts_s[0], has_tie_breaker=lambda: has_tie_breaker
+    )
     for node in nodes[1:]:
         isolation.handle(PeerCondition(node, 1, 10, timeouts_s[node - 1]))
     return isolation
@@ -33,18 +35,18 @@ def test_a_short_cut_does_not_isolate_a_member():
     assert [run(isolation, 0.6), run(isolation, 0.6)] == [False, True]
 
 
-def test_a_member_is_not_isolated_while_too_many_others_are_dead():
+def test_a_member_is_not_isolated_while_too_many_others_are_dead_or_have_just_returned():
     isolation = member(0.3, 0.3, 0.3, is_cut_off=True)
 
     isolation.handle(PeerDead(2, "connection refused"))
     assert not run(isolation, 60)
     isolation.handle(PeerConnected(2))
-    assert run(isolation, 0.1)
+    assert [run(isolation, 0.6), run(isolation, 0.6)] == [False, True]
 
 
-@pytest.mark.parametrize("record", [None, "a record"])
-def test_a_member_of_a_pair_is_isolated_only_with_a_tie_breaker(record):
-    assert run(member(0.3, 0.3, is_cut_off=True, tie_breaker=record), 2) == bool(record)
+@pytest.mark.parametrize("has_one", [False, True])
+def test_a_member_of_a_pair_is_isolated_only_with_a_tie_breaker(has_one):
+    assert run(member(0.3, 0.3, is_cut_off=True, has_tie_breaker=has_one), 2) == has_one
 
 
 def test_a_joining_member_that_knows_no_voters_can_be_isolated():
