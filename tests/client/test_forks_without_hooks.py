@@ -13,15 +13,19 @@ import raftkv
 from tests.support import WAIT_S
 
 FORKING = """
-import ctypes, os, signal, sys, time, uuid, raftkv
+import asyncio, ctypes, gc, os, signal, sys, threading, time, uuid, raftkv
 
 kv, name = raftkv.connect(sys.argv[1], timeout=30), uuid.uuid4().hex
 mirror, lock = kv.mirror(name + "/"), kv.lock(name + "-lock", ttl=60)
 lock.acquire()
 for _ in range(30):
     kv.increment(name)
+# No thread may wait for the interpreter's lock during such a fork, so no timer may wake the client's thread.
 sys.setswitchinterval(100)
-time.sleep(0.05)  # No thread may wait for the interpreter's lock during such a fork.
+(loop,) = [one for one in gc.get_objects() if isinstance(one, asyncio.AbstractEventLoop)]
+sleeping, forked = threading.Event(), threading.Event()
+loop.call_soon_threadsafe(lambda: (sleeping.set(), forked.wait()))
+sleeping.wait()
 child = ctypes.PyDLL(None).fork()
 if not child:
     signal.alarm(40)
@@ -30,6 +34,7 @@ if not child:
         kv.increment(name)
     assert not lock.is_held
     sys.exit()
+forked.set()
 kv.put(name + "/mode", "on")
 for _ in range(30):
     kv.increment(name)
