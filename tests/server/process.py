@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import signal
@@ -15,8 +16,12 @@ from pathlib import Path
 
 from raftkv.lab.cluster.ports import hold_ports, port_of
 
+log = logging.getLogger(__name__)
+log.setLevel(logging.INFO)
+
 WAIT_S = 60.0
 """A node starts in one second, and on a busy host in twenty."""
+REPORTED_LINES_MAX = 15
 LISTENING = "listening for clients"
 READY = "ready to serve client requests"
 LOG_LINE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (DEBUG|INFO|WARNING|ERROR|CRITICAL)\s")
@@ -90,6 +95,10 @@ class Serving:
         assert line.startswith("Error: "), line
         return line.removeprefix("Error: ")
 
+    def report_log(self) -> None:
+        """pytest shows these lines if the test has failed."""
+        log.info("raftkv serve at %s:\n%s", self.endpoint, "\n".join(self.lines[-REPORTED_LINES_MAX:]))
+
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
@@ -128,6 +137,7 @@ class Servers:
         data_dir = Path(words[words.index("--data-dir") + 1]) if "--data-dir" in words else Path("default.raftkv")
         port = re.search(r":(\d+)$", url)
         serving = Serving(process, int(port[1]) if port else 0, self.directory / data_dir)
+        self._stack.callback(serving.report_log)
         self._stack.callback(serving.kill)
         return serving
 
