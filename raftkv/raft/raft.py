@@ -314,7 +314,7 @@ class Raft:
         if isinstance(self._roles.role, Leader):
             self._roles.role.flush(state)
         ready, state.pending = state.outbox, None
-        ready.save = state.saves.take(log, state.term, state.vote, ready)
+        ready.save = state.saves.take(log, state.term, state.vote, ready, tied_index=state.tied_index)
         ready.committed = log.take_committed(state.config.committed_bytes_max, state.config.unapplied_bytes_max)
         if ready.soft_state is not None:
             if ready.soft_state == self._soft_state:

@@ -48,7 +48,7 @@ class Save:
     """One write to stable storage. Storage must write `reset_to` first, then `entries`, and `hard_state` last.
 
     Before `entries` are written, all entries on disk with the same or a higher index are removed. If only the commit
-    index has changed, `must_sync` is False, because the node can lose this change in a crash without harm.
+    index has changed, `must_sync` is usually False, because a leader sends this index again after a crash.
     """
 
     mark: SavedMark

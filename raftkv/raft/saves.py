@@ -69,13 +69,16 @@ class Saves:
         self._quiet_ticks += ticks
         self.is_commit_due = self._quiet_ticks >= COMMIT_SAVE_TICKS and commit_index > self._handed_out.commit_index
 
-    def take(self, log: Log, term: int, vote: NodeId, ready: Ready) -> Save | None:
+    def take(self, log: Log, term: int, vote: NodeId, ready: Ready, *, tied_index: int) -> Save | None:
         """Return the save for `ready`, or None if it needs none. `messages_after_save` always get a save, even an empty
         one, so that they wait for the earlier saves.
+
+        The commit of the entry at `tied_index` is synced at once; see `State.tied_index`.
         """
         before = self._handed_out
         entries = log.take_unsaved()
         must_sync = bool(entries) or ready.install is not None or term != before.term or vote != before.vote
+        must_sync = must_sync or before.commit_index < tied_index <= log.commit_index
         if not (must_sync or ready.messages_after_save or self.is_commit_due):
             return None
         now = HardState(term, vote, log.commit_index)

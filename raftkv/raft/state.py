@@ -199,6 +199,14 @@ class State:
         )
         return half if is_allowed else frozenset()
 
+    @property
+    def tied_index(self) -> int:
+        """Index of the latest membership if a tie-breaker can decide between halves of its voters, otherwise 0.
+
+        Its commit must survive a power cut: `half_among` needs it, and the other half might never return.
+        """
+        return self.memberships.current_index if len(self.memberships.current.voters) in VOTERS_TIED else 0
+
     def tie_break(self, term: int, half: frozenset[NodeId]) -> TieBreak | None:
         """Return a request to let `half` lead in `term`; None if the record forbids it, or cannot be read."""
         wanted = TieBreakerRecord(term, half)

@@ -5,9 +5,18 @@ from __future__ import annotations
 import pytest
 
 import raftkv
+from tests.failover.conftest import PATIENT
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
+
+
+def copy_that_can_take_over(hosts):
+    """Start a pair, and copy the disk of n2. After another election, the tie-breaker would refuse this copy."""
+    hosts.up((1, 2), *hosts.pair, *PATIENT)
+    hosts.wait_for_pair()
+    hosts.put(1, "stock", "100")
+    return hosts.copy(2)
 
 
 def test_an_older_copy_stays_refused_however_often_it_is_started(hosts):
@@ -35,10 +44,7 @@ def test_an_older_copy_stays_refused_however_often_it_is_started(hosts):
 
 
 def test_members_of_a_pair_whose_committed_logs_differ_do_not_serve_together(hosts):
-    hosts.up((1, 2), *hosts.pair)
-    hosts.put(1, "stock", "100")
-    hosts.wait_for_pair()
-    copy = hosts.copy(2)
+    copy = copy_that_can_take_over(hosts)
     hosts.put(1, "stock", "99")
     hosts.put(1, "commit", "is recorded")
     hosts.crash(1, 2)
@@ -58,10 +64,7 @@ def test_members_of_a_pair_whose_committed_logs_differ_do_not_serve_together(hos
 
 
 def test_a_copy_that_has_only_won_an_election_does_not_have_the_last_write(hosts):
-    hosts.up((1, 2), *hosts.pair)
-    hosts.put(1, "stock", "100")
-    hosts.wait_for_pair()
-    copy = hosts.copy(2)
+    copy = copy_that_can_take_over(hosts)
     hosts.put(1, "stock", "99")
     hosts.crash(1, 2)
     hosts.replace_disk(2, copy)

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
+
+import pytest
 
 from raftkv.raft import (
     AppendRequest,
     AppendResponse,
+    Entry,
+    EntryKind,
     HardState,
     HeartbeatRequest,
     Membership,
@@ -20,7 +25,7 @@ from raftkv.raft import (
     VoteResponse,
 )
 from raftkv.raft.saves import COMMIT_SAVE_TICKS
-from tests.raft.cluster import cluster, parse_log
+from tests.raft.cluster import cluster, parse_log, voters
 
 
 def append(sender: int, term: int, prev: tuple[int, int], entries: str, commit: int = 0) -> AppendRequest:
@@ -178,6 +183,21 @@ def test_a_commit_index_alone_is_saved_after_a_pause_and_needs_no_sync() -> None
     assert ready.save is not None
     assert ready.save.hard_state == HardState(1, 0, 2)
     assert not ready.save.must_sync
+
+
+@pytest.mark.parametrize("members", [(1, 2), (1, 2, 3, 4)])
+def test_the_commit_of_a_membership_that_can_be_tied_is_synced_at_once(members: tuple[int, ...]) -> None:
+    group = cluster(3)
+    entry = Entry(1, 1, EntryKind.MEMBERSHIP, b"", voters(*members))
+    group[1].step(replace(append(2, 1, (0, 0), "1@1"), entries=(entry,)))
+    group.run_node(1)
+
+    group[1].step(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=1))
+
+    save = group[1].ready().save
+    assert save is not None
+    assert (save.hard_state, save.must_sync) == (HardState(1, 0, 1), True)
+    assert group[1].ready().save is None
 
 
 def test_steady_writes_need_no_save_for_the_commit_index_alone() -> None:

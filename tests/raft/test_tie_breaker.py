@@ -72,6 +72,17 @@ def test_the_lost_node_returns_as_a_learner_and_can_take_over_after_its_promotio
     assert group.leader.term > term
 
 
+@pytest.mark.parametrize("left", [1, 2])
+def test_either_node_continues_after_both_lost_power_directly_after_a_promotion(left: int) -> None:
+    group = pair().isolate(1).tick(TIMEOUTS_TICKS).heal().tick(5)
+    group[1].propose_membership(change(1, 2), b"")
+    group.settle().crash(1).crash(2)
+
+    group.restart(left).use_record(group.record).tick(TIMEOUTS_TICKS)
+
+    assert group[left].role is RoleName.LEADER
+
+
 def test_four_voters_survive_the_loss_of_two_and_then_of_one_more() -> None:
     group = cluster(4, **TICKS).elect(1).use_record(record(0)).tick(5)
     group.propose(1, "a").settle().crash(1).crash(2).tick(TIMEOUTS_TICKS)
