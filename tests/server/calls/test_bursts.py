@@ -130,7 +130,12 @@ async def test_a_node_answers_during_a_thousand_simultaneous_calls_for_large_dat
 @pytest.mark.parametrize(("path", "requests"), [("/etcdserverpb.KV/Range", 1), ("/raftkv.store.Store/Batches", 10)])
 def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, path: str, requests: int) -> None:
     """Without a limit on responses that wait to be sent, one such client made a node use 16 GB."""
-    headers = [(b":method", b"POST"), (b":path", path.encode()), (b"content-type", b"application/grpc")]
+    headers = [
+        (b":method", b"POST"),
+        (b":scheme", b"http"),
+        (b":path", path.encode()),
+        (b"content-type", b"application/grpc"),
+    ]
     (request,) = REQUESTS[path.rpartition(".")[2]][:1]
     body = framed(request.SerializeToString()) * requests
     with ExitStack() as stack:
@@ -151,9 +156,7 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
             return heap_bytes(large.process.pid) > UNTAKEN_BYTES_MAX
 
         ask(CALLS)
-        for _ in range(100):  # If the host is too busy to fill the memory, the same calls are repeated.
-            if is_full():
-                break
+        wait_for(is_full, "the limit of unread responses")
 
         assert_answers_others(large)
         assert heap_bytes(large.process.pid) < MEMORY_BYTES_MAX

@@ -103,7 +103,14 @@ async def test_a_streaming_call_ends_when_its_client_disconnects() -> None:
 
 async def test_a_streaming_call_cancelled_at_once_never_starts() -> None:
     endless = Endless()
-    headers = hpack.encode([(b":method", b"POST"), (b":path", PATH.encode()), (b"content-type", b"application/grpc")])
+    headers = hpack.encode(
+        [
+            (b":method", b"POST"),
+            (b":scheme", b"http"),
+            (b":path", PATH.encode()),
+            (b"content-type", b"application/grpc"),
+        ]
+    )
     async with port_of(endless) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(
