@@ -137,10 +137,10 @@ def narrow_link(cluster: Cluster) -> Iterator[None]:
 
 
 @contextmanager
-def distant_link(cluster: Cluster) -> Iterator[None]:
+def distant_link(cluster: Cluster, round_trip_s: float = FAR_S) -> Iterator[None]:
     """Only the packets between members are delayed. The routes end with their devices."""
     *near, far = hosts = [member.host for member in cluster.members]
-    with wide_area_devices(hosts, Link(round_trip_s=FAR_S)):
+    with wide_area_devices(hosts, Link(round_trip_s=round_trip_s)):
         for host in near:
             host.run(f"ip route add {far.address} dev wan")
             far.run(f"ip route add {host.address} dev wan")
@@ -244,6 +244,7 @@ class LastingFault:
 LASTING_FAULTS = {
     "healthy": LastingFault("no fault", nullcontext),
     "narrow-link": LastingFault("sends 500 kbit/s", narrow_link, lacks_program("tc")),
+    "other-region": LastingFault("100 ms from its peers", partial(distant_link, round_trip_s=0.1)),
     "distant-link": LastingFault("600 ms from its peers", distant_link),
     "slow-disk": LastingFault("a disk write takes 100 ms", partial(slow_disk, delay_s=0.1), missing_for_tracing),
     "hanging-disk": LastingFault("the disk hangs", partial(slow_disk, delay_s=HANG_S), missing_for_tracing),

@@ -148,6 +148,9 @@ class DrillTransport:
     def reset(self, node: NodeId, why: str) -> None:
         self._transport.reset(node, why)
 
+    def tcp_round_trip_s(self, node: NodeId) -> float:
+        return self._transport.tcp_round_trip_s(node)
+
     def exchanged_bytes(self, node: NodeId) -> int:
         return self._transport.exchanged_bytes(node)
 

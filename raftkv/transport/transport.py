@@ -220,6 +220,10 @@ class PeerTransport:
         if (link := self._links.get(node)) is not None and link.stream is not None:
             link.stream.abort(why)
 
+    def tcp_round_trip_s(self, node: NodeId) -> float:
+        link = self._links.get(node)
+        return 0.0 if link is None or link.stream is None else tcp_info(link.stream.socket).usual_round_trip_s
+
     def exchanged_bytes(self, node: NodeId) -> int:
         link = self._links.get(node)
         return 0 if link is None else link.traffic.sent_bytes + link.traffic.received_bytes

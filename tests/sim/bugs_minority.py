@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import defaultdict
 from typing import Any
 
-from raftkv.node.health import round_trips
+from raftkv.node.health import leader_link, round_trips
 from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.leader_link import LeaderLink
 from raftkv.node.lease_clock import LeaseClock
@@ -45,6 +46,11 @@ def a_long_election_timeout_hides_that_a_member_is_cut_off(plant: Planter) -> No
 @bug(0, tier=4, seed=354, is_rare=True)
 def a_leader_with_a_narrow_link_stays(plant: Planter) -> None:
     plant(LeaderLink, "tick", nothing)
+
+
+@bug(0, tier=4, seed=326, is_rare=True)
+def a_leader_in_another_region_stays(plant: Planter) -> None:
+    plant(leader_link, "DISTANT_SHARE", math.inf)
 
 
 @bug(0, tier=4, seed=111, is_rare=True)

@@ -7,6 +7,9 @@
 The links between followers are idle, so only a *trial* with padded pings shows whether they are as narrow as the
 leader's. If all links are slow, the trial fails, and the leader stays.
 
+A *distant* leader causes a trial, too, although its messages are not late. TCP must confirm such a short delay, because
+a busy leader answers pings just as slowly, and another one would be as busy.
+
 An objection alone has no effect. If a quorum objects, its members ignore the leader, and elect another one (`peers`).
 The leader takes no part, because its messages might wait in a queue for many seconds. For Raft, this is a loss of
 messages, so it cannot affect safety.
@@ -15,11 +18,12 @@ messages, so it cannot affect safety.
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from raftkv.node.health.round_trips import to_quorum
+from raftkv.node.health.round_trips import REMOTE_S, to_quorum
 from raftkv.node.ports import TransportPort
 from raftkv.raft import Raft
 from raftkv.raft.types import NO_NODE, NodeId
@@ -30,6 +34,9 @@ ARRIVING_S: Final = 0.1
 """A large message counts as late for this time after each report of its progress."""
 BUSY_DELAY_S: Final = 0.5
 """Further delay that is allowed to a leader which reports stalls. Its watchdogs decide about these."""
+DISTANT_PINGS: Final = 4
+DISTANT_SHARE: Final = 1 / 6
+"""The leader is distant if `DISTANT_PINGS` in a row take this share of an election timeout, and at least `REMOTE_S`."""
 BETTER: Final = 3.0
 TRIAL_S: Final = 0.05
 TRIAL_ROUND_TRIPS: Final = 4
@@ -67,8 +74,10 @@ class LeaderLink:
         self._is_ping_late = False
         self._ping_at = self._arriving_until = self._trial_at = self._objects_until = -math.inf
         self._late_s = 0.0
-        self._late_since = (0.0, 0)
-        """The time at which `_late_s` began to grow, and the bytes exchanged with the leader until then."""
+        self._late_since = self._distant_since = (0.0, 0)
+        """The time at which `_late_s` or `_distances_s` began to grow, and the bytes exchanged with the leader by then."""
+        self._distances_s: deque[float] = deque(maxlen=DISTANT_PINGS)
+        """The latest round trips in a row that were those of a distant leader."""
 
     @property
     def objects(self) -> bool:
@@ -93,6 +102,9 @@ class LeaderLink:
         now, leader = self._now(), self._leader
         limit_s = self._timeout_s / 2 + BUSY_DELAY_S * min(strain, 1.0)
         late_s = self._ping(passed_s, limit_s, is_used=is_used)
+        if len(self._distances_s) == DISTANT_PINGS and not late_s:
+            self._try_others(round_trips_s, self._rate(self._distant_since, limit_s), min(self._distances_s))
+            self._distances_s.clear()
         if is_lost or (now < self._arriving_until and not strain):
             late_s = max(late_s, passed_s)
         if not late_s:
@@ -104,10 +116,14 @@ class LeaderLink:
         self._late_s += late_s
         if self._late_s < 4 * limit_s:
             return
-        self._late_s, (since, bytes_before) = 0.0, self._late_since
-        if now >= self._trial_at and (leader == self._replaced or now - self._replaced_at > self._truce_s):
-            rate = (self._transport.exchanged_bytes(leader) - bytes_before) / max(now - since, limit_s)
-            self._try_others(round_trips_s, rate, max(limit_s, self._ping_s or 0.0, round_trips_s.get(leader, 0.0)))
+        self._late_s = 0.0
+        delay_s = max(limit_s, self._ping_s or 0.0, round_trips_s.get(leader, 0.0))
+        self._try_others(round_trips_s, self._rate(self._late_since, limit_s), delay_s)
+
+    def _rate(self, start: tuple[float, int], least_s: float) -> float:
+        """Return the bytes per second that were exchanged with the leader."""
+        since, bytes_before = start
+        return (self._transport.exchanged_bytes(self._leader) - bytes_before) / max(self._now() - since, least_s)
 
     def _ping(self, passed_s: float, limit_s: float, *, is_used: bool) -> float:
         """Send a ping if one is due. Returns the time of a late ping that was not returned before."""
@@ -122,12 +138,23 @@ class LeaderLink:
         self._is_ping_late = self._ping_s > limit_s
         return self._ping_s if self._is_ping_late else 0.0
 
-    def _answered(self, leader: NodeId, _took_s: float) -> None:
-        if leader == self._leader:
-            self._ping_s = None
+    def _answered(self, leader: NodeId, took_s: float) -> None:
+        if leader != self._leader:
+            return
+        self._ping_s = None
+        near_s = max(REMOTE_S, DISTANT_SHARE * self._timeout_s)
+        if took_s <= near_s or (tcp_s := self._transport.tcp_round_trip_s(leader)) <= near_s:
+            self._distances_s.clear()
+            return
+        if not self._distances_s:
+            self._distant_since = (self._now(), self._transport.exchanged_bytes(leader))
+        self._distances_s.append(min(took_s, tcp_s))
 
     def _try_others(self, round_trips_s: Mapping[NodeId, float], bytes_per_s: float, delay_s: float) -> None:
         raft, leader = self._raft, self._leader
+        is_truce = leader != self._replaced and self._now() - self._replaced_at <= self._truce_s
+        if is_truce or self._now() < self._trial_at:
+            return
         reach_s = to_quorum(round_trips_s, raft.membership, raft.node_id, leader)
         allowed_s = TRIAL_S + TRIAL_ROUND_TRIPS * reach_s
         size = max(TRIAL_BYTES_MIN, BETTER * bytes_per_s * len(round_trips_s) * allowed_s)

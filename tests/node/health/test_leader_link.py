@@ -14,18 +14,22 @@ TICK_S = 0.01
 class Links:
     """The transport of node 1 of three, in simulated time. Rates are in bytes per second."""
 
-    def __init__(self, *, leader_s, traffic=50e3, other_s=0.0, other_rate=100e6, strain=0.0):
+    def __init__(self, *, leader_s, traffic=50e3, other_s=0.0, other_rate=100e6, strain=0.0, tcp_s=0.0, timeout_s=0.3):
+        self._tcp_s = tcp_s
         self._leader_s, self._traffic, self._strain = leader_s, traffic, strain
         self._other_s, self._other_rate = other_s, other_rate
         self._pongs, self._numbers = [], itertools.count()
         self.now_s = self.trials_s = 0.0
-        self.link = LeaderLink(new_raft(voters=(1, 2, 3)), self, timeout_s=0.3, clock=lambda: self.now_s)
+        self.link = LeaderLink(new_raft(voters=(1, 2, 3)), self, timeout_s=timeout_s, clock=lambda: self.now_s)
 
     def ping(self, node, size_bytes, done):
         took_s = self._round_trips_s[node] + size_bytes / self._other_rate
         self.trials_s += size_bytes / self._other_rate
         heapq.heappush(self._pongs, (self.now_s + took_s, next(self._numbers), lambda: done(took_s)))
         return True
+
+    def tcp_round_trip_s(self, _node):
+        return self._tcp_s
 
     def exchanged_bytes(self, _node):
         return int(self._traffic * self.now_s)
@@ -51,10 +55,20 @@ def test_a_follower_with_better_links_objects_within_a_second(links):
     assert Links(**links).objects_within(1)
 
 
+@pytest.mark.parametrize(("leader_s", "other_s"), [(0.06, 0.0), (0.1, 0.02), (0.14, 0.04)])
+def test_a_follower_objects_to_a_distant_leader_whose_messages_are_not_late(leader_s, other_s):
+    assert Links(leader_s=leader_s, tcp_s=leader_s, other_s=other_s).objects_within(1)
+
+
 @pytest.mark.parametrize(
     "links",
     [
-        pytest.param({"leader_s": 0.1}, id="the leader is near enough"),
+        pytest.param({"leader_s": 0.04, "tcp_s": 0.08}, id="the leader is near enough"),
+        pytest.param({"leader_s": 0.1, "tcp_s": 0.1, "timeout_s": 1}, id="the election timeout allows the distance"),
+        pytest.param({"leader_s": 0.1, "tcp_s": 0.04}, id="the process delays the pings"),
+        pytest.param({"leader_s": 0.08, "tcp_s": 0.08, "other_s": 0.03}, id="three regions"),
+        pytest.param({"leader_s": 0.14, "tcp_s": 0.06, "other_s": 0.03}, id="three regions and a busy leader"),
+        pytest.param({"leader_s": 0.1, "tcp_s": 0.1, "other_rate": 100e3}, id="the near link is narrow"),
         pytest.param({"leader_s": 0.6, "other_s": 0.4}, id="all are far"),
         pytest.param({"leader_s": 1, "other_rate": 100e3}, id="all are narrow"),
         pytest.param({"leader_s": 1, "traffic": 2e6, "other_rate": 4e6}, id="the load would fill any link"),

@@ -7,6 +7,7 @@ import random
 from dataclasses import replace
 
 from raftkv.raft import RoleName
+from tests.sim.checkers import Violation
 from tests.sim.tier_four.clients import FAILOVER_S, HANDOVER_S, Clients
 from tests.sim.tier_four.hardware import Hardware, Wire
 from tests.sim.tier_three.cluster import Cluster
@@ -60,6 +61,14 @@ class Faults:
     async def distant_link(self, host: Host) -> None:
         round_trip_s = self._rng.choice((0.1, 0.3, 0.6, 1.8))
         self._begin(host, f"a round trip of {round_trip_s} s").round_trip_s = round_trip_s
+        if host is self._cluster.leader():
+            self._tasks.append(self._clients.spawn(self._expect_successor(host)))
+
+    async def _expect_successor(self, host: Host) -> None:
+        """The clients' time limit would not show a short distance."""
+        await asyncio.sleep(HANDOVER_S)
+        if any(one.node.raft.leader == host.node.raft.node_id for one in self._clients.healthy if host.node):
+            raise Violation("a distant leader is replaced", host.name)
 
     async def cut_link(self, host: Host) -> None:
         """Only clients still reach the host. One of them watches keys there."""

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.long
 REGRESSIONS = {
     130: "a replaced leader has a full link",
     296: "only one follower still receives from the leader",
+    326: "the leader is 100 ms away",
     353: "a distant member starts with a long election timeout",
     382: "only the leader has a long election timeout",
     1118: "the power fails while a member stores a snapshot",

@@ -77,6 +77,9 @@ class Link:
     def reset(self, node: NodeId, why: str) -> None:
         raise AssertionError(f"{node:x} has reported no condition, so its connection must stay: {why}")
 
+    def tcp_round_trip_s(self, node: NodeId) -> float:
+        return 0.0
+
     def exchanged_bytes(self, node: NodeId) -> int:
         return 0
 
