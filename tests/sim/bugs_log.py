@@ -36,7 +36,7 @@ def commits_an_older_term_by_counting(plant: Planter) -> None:
     plant(Leader, "_advance_commit", advance)
 
 
-@bug(2, seed=9)
+@bug(2, seed=16)
 def no_noop_after_an_election(plant: Planter) -> None:
     original = Leader._append
 

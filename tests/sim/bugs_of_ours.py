@@ -22,7 +22,7 @@ def joining_node_empties_its_log_in_a_restart(plant: Planter) -> None:
     plant(member, "recover_raft", recover)
 
 
-@bug(0, seed=8)
+@bug(0, seed=11)
 def voters_that_answer_are_replaced(plant: Planter) -> None:
     """Voters and spares change places without end."""
 

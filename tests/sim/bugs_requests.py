@@ -79,7 +79,7 @@ def read_request_confirms_itself_without_a_quorum(plant: Planter) -> None:
     plant(Leader, "_confirms_itself", lambda self, state, request: state.has_committed_in_term)
 
 
-@bug(26, seed=8)
+@bug(26, seed=0)
 def read_request_confirms_itself_before_the_first_commit(plant: Planter) -> None:
     def confirms(self: Leader, state: State, request: Any) -> bool:
         return request.term == state.term and has_quorum(state.membership, (state.node_id, request.sender))
@@ -148,12 +148,12 @@ def truncated_change_stays_in_force(plant: Planter) -> None:
     plant(MembershipHistory, "append", append)
 
 
-@bug(36, seed=8)
+@bug(36, seed=1)
 def removed_leader_leads_on(plant: Planter) -> None:
     plant(Leader, "_step_down_if_removed", nothing)
 
 
-@bug(36, seed=32)
+@bug(36, seed=1)
 def removed_leader_steps_down_at_once(plant: Planter) -> None:
     original = Leader._advance_commit
 
@@ -164,7 +164,7 @@ def removed_leader_steps_down_at_once(plant: Planter) -> None:
     plant(State, "may_campaign", property(lambda self: self.is_voter))
 
 
-@bug(37, seed=13)
+@bug(37, seed=55)
 def joint_quorum_is_a_majority_of_the_union(plant: Planter) -> None:
     def of_union(original: Any) -> Any:
         return lambda membership, argument: original(
@@ -175,7 +175,7 @@ def joint_quorum_is_a_majority_of_the_union(plant: Planter) -> None:
     plant(candidate, "vote_result", of_union(candidate.vote_result))
 
 
-@bug(37, seed=8)
+@bug(37, seed=1)
 def several_voters_change_at_once(plant: Planter) -> None:
     plant(leader, "next_membership", lambda current, change: Membership(change.voters, learners=change.learners))
 
@@ -192,7 +192,7 @@ def snapshot_has_no_configuration(plant: Planter) -> None:
     plant(State, "restore", restore)
 
 
-@bug(40, seed=1)
+@bug(40, seed=3)
 def learner_is_promoted_before_it_has_caught_up(plant: Planter) -> None:
     plant(Replication, "is_caught_up", lambda self, state, node: True)
 
@@ -200,7 +200,7 @@ def learner_is_promoted_before_it_has_caught_up(plant: Planter) -> None:
 # Snapshots and clients
 
 
-@bug(44, seed=1)
+@bug(44, seed=32)
 def snapshot_throws_a_matching_suffix_away(plant: Planter) -> None:
     original = Follower._on_snapshot
 
@@ -217,7 +217,7 @@ def retry_is_applied_twice(plant: Planter) -> None:
     plant(Origins, "admit", lambda self, origin, incarnation, sequence, settled_below: True)
 
 
-@bug(54, seed=45)
+@bug(54, seed=110, is_rare=True)
 def leadership_transfer_is_never_given_up(plant: Planter) -> None:
     """The target is also asked to campaign only if its log is complete at that moment."""
 
