@@ -62,6 +62,7 @@ class Reports:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = impatient(settings)
+        self._login_s = settings.command_timeout
         self._callers: dict[str, Caller] = {}
         self.members: dict[int, rpc_pb2.Member] = {}
         self.reached: list[Caller] = []
@@ -138,11 +139,15 @@ class Reports:
         self._callers |= new
 
         def ask(address: str) -> Reply:
+            caller = self._callers[address]
+            # Without a quorum, a login first waits for half of its time, and then has to hash the password.
+            call_s = self._login_s if caller.login and not caller.token else self._settings.command_timeout
+            caller.timeouts = replace(caller.timeouts, call_s=call_s)
             if path == paths.FLIGHT_RECORD and address in new:
                 # Connect and log in first. A shorter round trip gives tighter bounds for the member's clock.
-                self._callers[address].call(path, bytes_max=1)
+                caller.call(path, bytes_max=1)
             asked_at = time.time()
-            return Reply(targets[address], self._callers[address].call(path), asked_at, time.time())
+            return Reply(targets[address], caller.call(path), asked_at, time.time())
 
         for endpoint, outcome in zip(targets.values(), ask_all(targets, ask), strict=True):
             if isinstance(outcome, RequestError):
