@@ -23,9 +23,11 @@ from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, Pee
 
 log = logging.getLogger("raftkv.node")
 
-BAD_LINK: Final = "its network link was too slow for a leader, so the other voters have elected another one"
 BAD_LINK_S: Final = 30.0
 """Time for which a member counts as unhealthy for this reason, so that it does not become the leader again."""
+BAD_LINK: Final = (
+    f"its network link was too slow for a leader, so it was replaced, and will not lead for {BAD_LINK_S:g} s"
+)
 
 
 class Load:

@@ -68,9 +68,11 @@ def _backlog_s(member: Member) -> float:
 def slow_link(cluster: Cluster, member: Member) -> str:
     """Describe a member's link if all others measure a long round trip to it, but not among themselves."""
     others = [report for report in cluster.reports if report.header.member_id != member.node]
-    links = [link for report in others for link in report.links if not link.trouble]
-    own_s = min((link.ping for link in links if link.member == member.node), default=0.0)
-    usual_s = min((link.ping for link in links if link.member != member.node), default=own_s)
+    # Releases before 0.5 report no pings, so the other end of the link counts, too, and so does the kernel.
+    back_s = {link.member: link.ping for link in member.report.links} if member.report is not None else {}
+    links = [(report.header.member_id, link) for report in others for link in report.links if not link.trouble]
+    own_s = min((link.ping or back_s.get(at, 0.0) for at, link in links if link.member == member.node), default=0.0)
+    usual_s = min((link.ping or link.round_trip for _, link in links if link.member != member.node), default=own_s)
     limit_s = SLOW_LEADER_LINK_S if member.node == cluster.leader else SLOW_LINK_S
     is_slow = own_s > max(limit_s, SLOW_LINK_RATIO * usual_s)
     return f"its network link is slow: a round trip takes {duration(own_s)}" if is_slow else ""

@@ -31,6 +31,7 @@ as long as the time without messages from that leader.
 UNHEARD = "it was not heard, and heard others"
 """UNHEARD and DEAF are the values of `detail` in JSON for a partition that lost messages in one direction only."""
 DEAF = "it heard too few, and was heard"
+SLOW_LINK = "its network link was much slower than those of a quorum"
 HANDED_OVER = "and handed over"
 """Value of `detail` if a stopped leader transferred its leadership before its process ended."""
 UNRECORDED = "only its own record shows why"
@@ -229,7 +230,7 @@ class _Explanation:
         if self._stood_still() is not None:
             return Cause.HUNG, ""
         if any(event.kind == "objection" and self._is_sign(event) for event in self._before):
-            return Cause.SICK, "its network link was much slower than those of a quorum"
+            return Cause.SICK, SLOW_LINK
         if sickness:
             return Cause.SICK, sickness
         if self._quorum_loss is not None:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 
-from raftkv.diagnosis.why.explanation import DEAF, TOGETHER_S, UNHEARD, Cause, Failover, listed
+from raftkv.diagnosis.why.explanation import DEAF, SLOW_LINK, TOGETHER_S, UNHEARD, Cause, Failover, listed
 from raftkv.diagnosis.why.incidents import Absence
 from raftkv.diagnosis.why.timeline import Placed
 
@@ -256,6 +256,8 @@ def _since(failover: Failover) -> str:
     match failover.cause:
         case Cause.DIED | Cause.FAILED | Cause.HALVED if lost:
             return f"{took} after the connection to {lost} broke"
+        case Cause.SICK if failover.detail == SLOW_LINK:
+            return f"{took} later"
         case Cause.STOPPED | Cause.MOVED | Cause.SICK:
             return f"{took} after {failover.previous} began the transfer"
         case _ if failover.detail == DEAF or failover.cause is Cause.NO_QUORUM:

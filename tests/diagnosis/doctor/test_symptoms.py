@@ -83,6 +83,19 @@ def test_a_moderate_distance_is_a_finding_only_for_the_leader(far, named):
     assert [one.what[:2] for one in examine(cluster_of(reports))] == named
 
 
+@pytest.mark.parametrize("older", [["n3"], ["n2", "n3"]])
+@pytest.mark.parametrize(("usual_s", "named"), [(0, ["n1"]), (0.1, [])])
+def test_a_distant_leader_is_named_beside_followers_that_report_no_pings(older, usual_s, named):
+    reports = healthy()
+    for name, report in reports.items():
+        for link in report.links:
+            link.round_trip = usual_s
+            if name not in older:
+                link.ping = 0.1 if name == "n1" or link.member == 1 else usual_s
+
+    assert [one.what[:2] for one in examine(cluster_of(reports)) if one.check == "link"] == named
+
+
 def test_a_crash_loop_is_named_while_the_member_runs():
     reports = healthy()
     reports["n2"].memories.crashes, reports["n3"].memories.crashes = 3, 4

@@ -466,6 +466,7 @@ def test_a_leader_that_was_replaced_for_its_link_did_not_step_down() -> None:
 
     assert text.startswith("n1 was unhealthy (its network link was much slower than those of a quorum); n2 became")
     assert "found the network link of n1 too slow\nn2 requested pre-votes for term 2 (n1 has a slow link)" in text
+    assert "transfer" not in text
 
 
 def test_a_takeover_with_the_tie_breaker_is_told() -> None:
