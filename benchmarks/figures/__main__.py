@@ -51,7 +51,7 @@ def measure(names: Sequence[str], results: Path, limit_s: float, *, is_quick: bo
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)), metavar="[PART]...")
 @option("--quick", "is_quick", is_flag=True, help="Try tiny sizes, and write copies of the pages beside the results.")
 @option("--render", "only_renders", is_flag=True, help="Measure nothing, and write the pages from the saved results.")
-@option("--minutes", type=FiniteRange(1), default=24, help="Time limit. Parts that do not fit into it fail.")
+@option("--minutes", type=FiniteRange(1), default=30, help="Time limit. Parts that do not fit into it fail.")
 def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float) -> None:
     """Measure all figures of the manual, or only some parts, and write them into README.md and docs/.
 

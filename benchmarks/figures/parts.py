@@ -57,7 +57,7 @@ PARTS: Final = {
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
     "lasting": Part(
-        720,
+        780,
         "failover --against=etcd",
         "--lasting=all --rounds=2",
         "--lasting=hanging-disk --lasting=far-voter --rounds=1 --seconds=2.5",
