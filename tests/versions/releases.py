@@ -38,6 +38,7 @@ RELEASES: Final = (
     Release("55c204a5bf6c3350aa5b1de561181624b0580cd3", cluster_version=6),
     Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7, is_interim=True),
     Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
+    Release("54958688306a3f96b61778c2abbccdca0f02c2c4", cluster_version=9),
 )
 """Oldest first. To test a new release, add a line."""
 
