@@ -38,7 +38,9 @@ of a key depends on no single wall clock.
 """
 COMPOUND_COMMANDS: Final = 9
 """From this cluster version on, one command increments a counter, or takes or releases a lock."""
-CLUSTER_VERSION: Final = 9
+JOB_CLAIMS: Final = 10
+"""From this cluster version on, the store hands out the jobs of a queue."""
+CLUSTER_VERSION: Final = 10
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the
