@@ -109,6 +109,7 @@ class KeyQueue:
                 return place, value
         lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, value)
+        request.usesReserve = True
         key = request.compare[0].key
         while True:
             done = await repeated(self._home, lambda: calls.txn(request), self._timeout)
