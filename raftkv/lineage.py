@@ -28,6 +28,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from raftkv.command_table import COMMANDS
 from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft.types import Entry, EntryKind
 
@@ -35,7 +36,7 @@ MARK_BYTES: Final = 8
 TERMS_MAX: Final = 1000
 """A lineage keeps its first term and this number of the latest terms. A claim with all of them has 24 kB."""
 UNKNOWN: Final = 0
-_WRITES: Final = ("put", "delete_range", "txn", "increment", "lock", "lease_revoke", "auth")
+_WRITES: Final = frozenset(name for name, row in COMMANDS.items() if row.changes_data)
 
 
 class Term(NamedTuple):

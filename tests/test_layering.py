@@ -24,6 +24,7 @@ ROWS: dict[int, set[str]] = {
     4: {"config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
     3: {"wire", "lineage", "state.watch", "diagnosis.doctor", "net.grpc_status"},
     2: {
+        "command_table",
         "raft",
         "state.mvcc",
         "state.lease",

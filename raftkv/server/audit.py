@@ -15,7 +15,7 @@ import os
 import queue
 import sys
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,9 +23,9 @@ from typing import Any, BinaryIO, Final
 
 from google.protobuf.message import Message
 
+from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import ConfigError, RequestError
 from raftkv.pb import auth_pb2, paths, rpc_pb2, store_pb2
-from raftkv.pb.key_queue_requests import key_of
 from raftkv.server.calls.context import Context
 
 log = logging.getLogger("raftkv.server")
@@ -62,14 +62,8 @@ READS: Final = frozenset(
     }
 )
 """gRPC methods whose calls appear in the audit log only if they fail."""
-_METHODS: Final = {
-    "put": paths.PUT,
-    "delete_range": paths.DELETE_RANGE,
-    "txn": paths.TXN,
-    "increment": paths.PUT,
-    "lock": paths.TXN,
-    "compaction": paths.COMPACT,
-    "range": paths.RANGE,
+_AUDITED_FIELDS: Final = {
+    type(getattr(store_pb2.Command(), name)): row.audited_fields for name, row in CLIENT_COMMANDS.items()
 }
 _TOLD: Final = ("key", "range_end", "name", "user", "role", "ID", "lease", "revision", "targetID", "action", "alarm")
 """The only fields of a request that are logged. Passwords and values are not among them."""
@@ -120,10 +114,10 @@ class AuditLog:
         """Log each command of a batch as if it had arrived as a separate request."""
         for command, answer in zip(commands, answers, strict=True):
             operation = command.WhichOneof("operation")
-            if operation in _METHODS:
+            if operation in CLIENT_COMMANDS:
                 error = answer if isinstance(answer, BaseException) else None
                 request = getattr(command, operation)
-                self.note(_METHODS[operation], request, error, context)
+                self.note(CLIENT_COMMANDS[operation].audited_method, request, error, context)
 
     def close(self, timeout_s: float) -> None:
         """Write the remaining lines of the audit log, but wait at most `timeout_s` if the disk hangs."""
@@ -168,33 +162,19 @@ class AuditLog:
 
 def told(request: Message) -> dict[str, Any]:
     """Return the fields of a request that belong in the audit log."""
-    if isinstance(request, store_pb2.LockRequest):
-        key = _shown(key_of(request.prefix, request.lease))
-        return {"keys": [key], "lease": request.lease, **({"revokes": True} if request.leaves else {})}
-    if isinstance(request, rpc_pb2.TxnRequest):
-        keys = list(_written(request))
-        more = {"keys_written": len(keys)} if len(keys) > KEYS_MAX else {}
-        return {"keys": [_shown(key) for key in keys[:KEYS_MAX]], **more}
     if isinstance(request, rpc_pb2.AuthRoleGrantPermissionRequest):
         right = _RIGHTS.get(request.perm.permType, request.perm.permType)
         return {"name": request.name, "right": right, **told(request.perm)}
     found = {field.name: _shown(value) for field, value in request.ListFields() if field.name in _TOLD}
     if "user" in found:  # In the audit log, `user` is the caller, so a request's field `user` becomes `name`.
         found["name"] = found.pop("user")
+    if (audited_fields := _AUDITED_FIELDS.get(type(request))) is not None:
+        found |= {name: _shown(value) for name, value in audited_fields(request).items()}
+    if keys := found.get("keys"):
+        found["keys"] = [_shown(key) for key in keys[:KEYS_MAX]]
+        if len(keys) > KEYS_MAX:
+            found["keys_written"] = len(keys)
     return found
-
-
-def _written(request: rpc_pb2.TxnRequest) -> Iterator[bytes]:
-    """Return the keys that a transaction can change, whether its comparisons succeed or fail."""
-    operations: Iterable[rpc_pb2.RequestOp] = (*request.success, *request.failure)
-    for operation in operations:
-        match operation.WhichOneof("request"):
-            case "request_put":
-                yield operation.request_put.key
-            case "request_delete_range":
-                yield operation.request_delete_range.key
-            case "request_txn":
-                yield from _written(operation.request_txn)
 
 
 def _shown(value: Any) -> Any:

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
 
+from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
     CORRUPT,
     LONG_KEYS_UNDECIDED,
@@ -31,9 +31,6 @@ from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_readonly
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import LONG_KEYS
-
-OPERATION_WEIGHT: Final = 2
-"""Cost of an operation in a transaction, in plain puts. A deletion takes up to twice as long as a put."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -79,7 +76,7 @@ class Limits:
         self.check_size(size)
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
-        if _adds_data(command, operation):
+        if CLIENT_COMMANDS[operation].adds_data(getattr(command, operation)):
             self.check_room(node, uses_reserve=uses_reserve or operation == "lock")  # Jobs might take locks.
             if self.eviction is not None and self.eviction.is_near() and not uses_reserve and _is_evictable(command):
                 self.eviction.admit(size)
@@ -137,12 +134,6 @@ class Limits:
         return any(alarm.kind == kind for alarm in self.alarms())
 
 
-def _adds_data(command: store_pb2.Command, operation: str | None) -> bool:
-    if operation == "lock":
-        return not command.lock.leaves
-    return operation in ("put", "increment") or (operation == "txn" and _txn_puts(command.txn))
-
-
 def _is_evictable(command: store_pb2.Command) -> bool:
     """Return whether a command only puts evictable keys."""
     puts = [operation.request_put for operation in command.txn.success] or [command.put]
@@ -161,22 +152,3 @@ def _longest_key_put(request: rpc_pb2.TxnRequest) -> bytes:
         for operation in branch
     )
     return max(keys, key=len, default=b"")
-
-
-def txn_weight(request: rpc_pb2.TxnRequest) -> int:
-    """Estimate how long it takes to apply a transaction with its nested transactions, as a number of plain puts."""
-    operations = [operation for branch in (request.success, request.failure) for operation in branch]
-    weight = len(request.compare) + OPERATION_WEIGHT * len(operations)
-    for operation in operations:
-        if operation.HasField("request_txn"):
-            weight += txn_weight(operation.request_txn)
-    return weight
-
-
-def _txn_puts(request: rpc_pb2.TxnRequest) -> bool:
-    """Return whether a transaction or one of its nested transactions can put keys."""
-    return any(
-        operation.HasField("request_put") or (operation.HasField("request_txn") and _txn_puts(operation.request_txn))
-        for branch in (request.success, request.failure)
-        for operation in branch
-    )

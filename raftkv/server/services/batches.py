@@ -14,6 +14,7 @@ from functools import cache, partial
 from typing import Any
 
 from raftkv import wire
+from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
     REQUEST_TOO_LARGE,
     STOPPED,
@@ -31,7 +32,7 @@ from raftkv.pb.encode_responses import answer_head, put_answers
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.limits import Limits, txn_weight
+from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit, Turn
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import header, header_bytes, submit_command
@@ -41,18 +42,15 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import PutResponses, plain_puts
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import Allowance
-from raftkv.version import COMPOUND_COMMANDS
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
-VERSION_TOO_LOW = f"raftkv: this command needs cluster version {COMPOUND_COMMANDS}, which this member has not applied"
+VERSION_TOO_LOW = "raftkv: this command needs cluster version {version}, which this member has not applied"
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
 JOB_GETS_MAX = 256
 """Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
-LOCK_WEIGHT = 8
-"""Cost of entering or leaving the queue of a lock, in plain puts."""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
@@ -116,8 +114,8 @@ class StoreService:
         for position, command in enumerate(request.commands):
             try:
                 self._limits.check(command, self._node)
-                if command.WhichOneof("operation") in ("increment", "lock"):
-                    self._prepare_compound(command)
+                if first_version := CLIENT_COMMANDS[command.WhichOneof("operation")].first_version:
+                    self._prepare_compound(command, first_version)
             except RequestError as error:
                 answers[position] = error
                 continue
@@ -147,10 +145,10 @@ class StoreService:
             self._audit.note_commands(request.commands, answers, context)
         return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
 
-    def _prepare_compound(self, command: store_pb2.Command) -> None:
+    def _prepare_compound(self, command: store_pb2.Command, first_version: int) -> None:
         """Keep a command out of the log unless all members can apply it, and settle the TTL of its lease."""
-        if self._cluster_version() < COMPOUND_COMMANDS:
-            raise Unavailable(VERSION_TOO_LOW, outcome=Outcome.NOT_APPLIED)
+        if self._cluster_version() < first_version:
+            raise Unavailable(VERSION_TOO_LOW.format(version=first_version), outcome=Outcome.NOT_APPLIED)
         if command.lock.grant_ttl:
             command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
 
@@ -268,9 +266,8 @@ def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tu
     start = weight = 0
     for end, position in enumerate(positions):
         command = request.commands[position]
-        more = txn_weight(command.txn) if command.HasField("txn") else 1
-        if command.HasField("lock"):
-            more = LOCK_WEIGHT
+        operation = command.WhichOneof("operation")
+        more = CLIENT_COMMANDS[operation].weight(getattr(command, operation))
         if weight and weight + more > BATCH_COMMANDS_MAX:
             yield positions[start:end], weight
             start, weight = end, 0

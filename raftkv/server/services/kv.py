@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
+from raftkv.command_table import txn_weight
 from raftkv.errors import InvalidArgument, Outcome, RequestError, request_error
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
@@ -17,7 +18,7 @@ from raftkv.pb.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.server.calls.call_groups import GroupHandler, Respond, Together
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.limits import Limits, txn_weight
+from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading

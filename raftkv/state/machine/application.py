@@ -8,6 +8,7 @@ from itertools import islice, repeat, takewhile
 
 from google.protobuf.message import DecodeError
 
+from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import SESSION_EXPIRED, CorruptionError, RequestError, SessionExpired
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
 from raftkv.raft.tie_breaker import VOTERS_TIED
@@ -33,7 +34,7 @@ OPERATIONS_PER_STEP = 500
 """A batch pauses between two commands once its txns have had this many operations (about 10 ms), so that short reads
 can run.
 """
-_ONCE = frozenset({"put", "delete_range", "txn", "increment", "lock"})
+_ONCE = frozenset(name for name, row in CLIENT_COMMANDS.items() if row.is_applied_once)
 """Kinds of commands that are applied exactly once in a client session. Other kinds ignore the session."""
 
 

@@ -1,0 +1,163 @@
+"""One row for each kind of command in the log, that is, for each field of `Command.operation`.
+
+No column has a default, because a wrong one would fail silently: a command could be applied twice, ignore the quota, or
+be missing in the audit log. CONTRIBUTING.md lists the steps for a new command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.key_queue_requests import key_of
+from raftkv.version import COMPOUND_COMMANDS
+
+OPERATION_WEIGHT: Final = 2
+"""Cost of an operation in a transaction, in plain puts. A deletion takes up to twice as long as a put."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClientCommand:
+    """A command that clients can send in a batch. The functions take its request, such as a PutRequest."""
+
+    first_version: int
+    """The cluster version from which all members can apply it; 0: every release can."""
+    is_applied_once: bool
+    """Whether a repetition in a client session gets the first response, instead of being applied again."""
+    changes_data: bool
+    """Whether it can change keys or users, and so counts as a write when members compare their histories."""
+    adds_data: Callable[[Any], bool]
+    """Whether a full store refuses it."""
+    weight: Callable[[Any], int]
+    """The time to apply it, in plain puts."""
+    audited_method: str
+    audited_fields: Callable[[Any], dict[str, Any]]
+    """What the audit log shows besides fields such as `key` and `lease`. `keys` lists the keys that it can change."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class MemberCommand:
+    """A command that only members create. The service or task that does so checks and audits the call."""
+
+    changes_data: bool
+
+
+def txn_weight(request: rpc_pb2.TxnRequest) -> int:
+    """Estimate how long it takes to apply a transaction with its nested transactions, as a number of plain puts."""
+    operations = [operation for branch in (request.success, request.failure) for operation in branch]
+    weight = len(request.compare) + OPERATION_WEIGHT * len(operations)
+    for operation in operations:
+        if operation.HasField("request_txn"):
+            weight += txn_weight(operation.request_txn)
+    return weight
+
+
+def _txn_puts(request: rpc_pb2.TxnRequest) -> bool:
+    """Return whether a transaction or one of its nested transactions can put keys."""
+    return any(
+        operation.HasField("request_put") or (operation.HasField("request_txn") and _txn_puts(operation.request_txn))
+        for branch in (request.success, request.failure)
+        for operation in branch
+    )
+
+
+def _txn_keys(request: rpc_pb2.TxnRequest) -> Iterator[bytes]:
+    """Yield the keys that a transaction can change, whether its comparisons succeed or fail."""
+    for operation in (*request.success, *request.failure):
+        match operation.WhichOneof("request"):
+            case "request_put":
+                yield operation.request_put.key
+            case "request_delete_range":
+                yield operation.request_delete_range.key
+            case "request_txn":
+                yield from _txn_keys(operation.request_txn)
+
+
+def _lock_fields(request: store_pb2.LockRequest) -> dict[str, Any]:
+    return {"keys": [key_of(request.prefix, request.lease)], **({"revokes": True} if request.leaves else {})}
+
+
+COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
+    "put": ClientCommand(
+        first_version=0,
+        is_applied_once=True,
+        changes_data=True,
+        adds_data=lambda _: True,
+        weight=lambda _: 1,
+        audited_method=paths.PUT,
+        audited_fields=lambda _: {},
+    ),
+    "delete_range": ClientCommand(
+        first_version=0,
+        is_applied_once=True,
+        changes_data=True,
+        adds_data=lambda _: False,
+        weight=lambda _: 1,
+        audited_method=paths.DELETE_RANGE,
+        audited_fields=lambda _: {},
+    ),
+    "txn": ClientCommand(
+        first_version=0,
+        is_applied_once=True,
+        changes_data=True,
+        adds_data=_txn_puts,
+        weight=txn_weight,
+        audited_method=paths.TXN,
+        audited_fields=lambda txn: {"keys": list(_txn_keys(txn))},
+    ),
+    "increment": ClientCommand(
+        first_version=COMPOUND_COMMANDS,
+        is_applied_once=True,
+        changes_data=True,
+        adds_data=lambda _: True,
+        weight=lambda _: 1,
+        audited_method=paths.PUT,
+        audited_fields=lambda _: {},
+    ),
+    "lock": ClientCommand(
+        first_version=COMPOUND_COMMANDS,
+        is_applied_once=True,
+        changes_data=True,
+        adds_data=lambda lock: not lock.leaves,
+        weight=lambda _: 8,
+        audited_method=paths.TXN,
+        audited_fields=_lock_fields,
+    ),
+    "compaction": ClientCommand(
+        first_version=0,
+        is_applied_once=False,
+        changes_data=False,
+        adds_data=lambda _: False,
+        weight=lambda _: 1,
+        audited_method=paths.COMPACT,
+        audited_fields=lambda _: {},
+    ),
+    "range": ClientCommand(
+        first_version=0,
+        is_applied_once=False,
+        changes_data=False,
+        adds_data=lambda _: False,
+        weight=lambda _: 1,
+        audited_method=paths.RANGE,
+        audited_fields=lambda _: {},
+    ),
+    "lease_revoke": MemberCommand(changes_data=True),
+    "auth": MemberCommand(changes_data=True),
+    "lease_grant": MemberCommand(changes_data=False),
+    "lease_renew": MemberCommand(changes_data=False),
+    "clock_advance": MemberCommand(changes_data=False),
+    "open_session": MemberCommand(changes_data=False),
+    "publish": MemberCommand(changes_data=False),
+    "member_update": MemberCommand(changes_data=False),
+    "alarm": MemberCommand(changes_data=False),
+    "raise_version": MemberCommand(changes_data=False),
+    "sign_in": MemberCommand(changes_data=False),
+    "tokens_used": MemberCommand(changes_data=False),
+    "settings": MemberCommand(changes_data=False),
+}
+CLIENT_COMMANDS: Final = {name: row for name, row in COMMANDS.items() if isinstance(row, ClientCommand)}
+
+_OPERATIONS = {field.name for field in store_pb2.Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
+assert set(COMMANDS) == _OPERATIONS, f"commands without a row, or rows without a command: {set(COMMANDS) ^ _OPERATIONS}"
