@@ -26,7 +26,7 @@ class LeaseClock:
         self._view = ClockView(0, 0, 0, None)
         self._advance_index = 0
         self._advance_term = 0
-        self._time = StoreTime()
+        self._time = StoreTime(raft.node_id)
         self.peer_clocks_ms: Callable[[], Mapping[NodeId, int]] = dict
         """Returns the time of each peer's wall clock."""
 
@@ -37,7 +37,7 @@ class LeaseClock:
             return
         raft = self._raft
         is_current = view.term == raft.term and raft.leader != NO_NODE
-        self._time.applied(view, uptime_ms(), is_of_leader=is_current and not view.awaits_wall_clock)
+        self._time.applied(view, uptime_ms(), wall_clock_ms(), is_of_leader=is_current and not view.awaits_wall_clock)
         # After a stop, expired keys are deleted as fast as entries are applied.
         if is_current and raft.role is RoleName.LEADER and (view.has_pending or view.is_behind(view.wall_ms)):
             # Many grants leave no room for the advances of `tick`, so this one takes their place.

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from raftkv.node.lease_clock import LeaseClock
+from raftkv.node.store_time import StoreTime
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.state.machine import StateMachine
@@ -154,3 +155,49 @@ def test_other_leases_end_while_every_entry_grants_a_ttl(hosts: Hosts) -> None:
         hosts.tick(100)
 
     assert 1 not in ids(hosts.machine)
+
+
+def test_the_time_runs_on_if_a_write_precedes_the_first_advance_after_a_stop(hosts: Hosts) -> None:
+    hosts.elect(1, with_ttl(7))
+    hosts.stop(10 * MINUTE_MS)
+    hosts.start(1, 2, 3)
+    hosts.term += 1
+    hosts.commit()
+    hosts.running[1][1].applied(hosts.machine.clock)
+    hosts.run(0)
+
+    hosts.run(5 * MINUTE_MS)
+    hosts.proposed.append(with_ttl(8))
+    hosts.run(0)
+    hosts.elect(2)
+
+    assert (hosts.minutes_left(7), hosts.minutes_left(8)) == (45, 60)
+
+
+@pytest.mark.parametrize("restarted", [(), (2,)], ids=str)
+def test_a_hang_counts_although_the_last_advance_is_applied_after_it(hosts: Hosts, restarted: tuple) -> None:
+    hosts.elect(1, with_ttl(7))
+    hosts.tick(MINUTE_MS)
+
+    hosts.now_ms += 10 * MINUTE_MS
+    hosts.start(*restarted)
+    hosts.commit()
+    hosts.elect(2)
+
+    assert hosts.minutes_left() == 49
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_no_leader_makes_up_for_time_that_stood_still(hosts: Hosts, monkeypatch, hangs: bool) -> None:
+    hosts.elect(1, with_ttl(7))
+    hanging = {2: hosts.running.pop(2)} if hangs else {}
+    with monkeypatch.context() as as_in_release_0_5:
+        as_in_release_0_5.setattr(StoreTime, "propose", lambda _, view, *__: view.wall_ms)
+        hosts.run(10 * MINUTE_MS)
+        hosts.proposed.append(with_ttl(8))
+        hosts.run(0)
+
+    hosts.running |= hanging
+    hosts.elect(2)
+
+    assert hosts.minutes_left(8) == 60
