@@ -84,7 +84,7 @@ class LeaderClock:
         self._term = 0
         self._now_ms = 0.0
         self._coarse_ms = 0.0
-        self._coarse_since_ms = 0
+        """Like `_now_ms`, but it also runs while there are only sessions or tokens."""
 
     def passed(self, milliseconds: float, view: ClockView, *, term: int) -> Advance | None:
         """Advance the leader's own clock by the time since the last call. Returns a new value for the replicated clock,
@@ -94,18 +94,18 @@ class LeaderClock:
             # The log contains entries of earlier terms that are not applied yet, and these entries might also advance
             # the clock.
             return None
-        if self._term != term or view.next_deadline_ms is None:
-            self._now_ms = view.clock_ms
-            return self._passed_without_leases(milliseconds, view, term)
+        is_first = self._term != term
+        if is_first:
+            self._term, self._now_ms, self._coarse_ms = term, view.clock_ms, view.clock_ms
+        self._coarse_ms = max(self._coarse_ms + milliseconds, view.clock_ms) if view.has_sessions else view.clock_ms
+        if view.next_deadline_ms is None:
+            self._now_ms = max(self._now_ms, view.clock_ms)  # The times of short leases add up.
+            is_due = self._coarse_ms - view.clock_ms >= view.coarse_every_ms
+            return Advance(int(self._coarse_ms), coarse=True) if is_due else None
+        if is_first:
+            return None
         self._now_ms = max(view.clock_ms, min(self._now_ms + milliseconds, view.clock_ms + LEAD_MAX_MS))
+        # Leases put off a coarse advance. A larger one would end the tokens that were used meanwhile.
+        self._coarse_ms = min(self._coarse_ms, self._now_ms + view.coarse_every_ms)
         is_due = view.next_deadline_ms <= self._now_ms or self._now_ms - view.clock_ms >= ADVANCE_EVERY_MS
         return Advance(int(self._now_ms)) if is_due else None
-
-    def _passed_without_leases(self, milliseconds: float, view: ClockView, term: int) -> Advance | None:
-        if self._term != term or view.clock_ms != self._coarse_since_ms:
-            self._term, self._coarse_ms, self._coarse_since_ms = term, 0, view.clock_ms
-        if not view.has_sessions or view.next_deadline_ms is not None:
-            return None
-        self._coarse_ms += milliseconds
-        is_due = self._coarse_ms >= view.coarse_every_ms
-        return Advance(view.clock_ms + int(self._coarse_ms), coarse=True) if is_due else None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS, COARSE_EVERY_MS, LEAD_MAX_MS, Advance, ClockView, LeaderClock
 
 TICK_MS = 10
@@ -106,3 +108,23 @@ def test_time_counted_for_sessions_does_not_shorten_a_new_lease() -> None:
         clock.passed(TICK_MS, without_leases, term=TERM)
 
     assert said(clock, ADVANCE_EVERY_MS // TICK_MS, view(0, 5000)) == [ADVANCE_EVERY_MS]
+
+
+def times_beside_a_lock(held_ms: int, free_ms: int, *, loses_coarse: bool = False) -> list[int]:
+    """The replicated clock at each tick of a minute, with tokens that need an advance every second."""
+    clock, times = leading(view(0, None)), [0]
+    for now_ms in range(0, 60_000, TICK_MS):
+        deadline_ms = 1_000_000 if now_ms % (held_ms + free_ms) < held_ms else None
+        advance = clock.passed(TICK_MS, ClockView(20, TERM, times[-1], deadline_ms, True, 1000), term=TERM)
+        assert advance is None or advance.now_ms - times[-1] <= 1000 + ADVANCE_EVERY_MS + TICK_MS
+        times.append(times[-1] if advance is None or (advance.coarse and loses_coarse) else advance.now_ms)
+    return times
+
+
+@pytest.mark.parametrize(("held_ms", "free_ms"), [(150, 20), (10, 10), (300, 700), (20, 3000)])
+def test_the_time_of_tokens_runs_beside_short_locks(held_ms: int, free_ms: int) -> None:
+    assert 55_000 <= times_beside_a_lock(held_ms, free_ms)[-1] <= 60_000
+
+
+def test_the_time_of_tokens_runs_if_the_next_lock_overtakes_each_coarse_advance() -> None:
+    assert 53_000 <= times_beside_a_lock(90, 10, loses_coarse=True)[-1] <= 54_000
