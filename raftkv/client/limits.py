@@ -52,8 +52,8 @@ class Limits:
             `bytes_max` must be less than 1.5 MiB, which is the server's limit.
         queue_operations_max: maximum number of operations in the queue. If the queue is full, new callers wait.
         queue_bytes_max: maximum total size of the operations in the queue.
-        stall_s: if a server sends nothing for this number of seconds while a call waits for a response, the client
-            switches to the next endpoint.
+        stall_s: if a server sends nothing for this number of seconds while calls wait for a response, the client
+            switches to the next endpoint, or connects again to its only one. It waits longer after slow responses.
         connect_timeout_s: time limit of an attempt to connect, in seconds.
     """
 

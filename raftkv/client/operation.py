@@ -24,6 +24,8 @@ class Kind:
         path: path of the unary RPC with the same effect; empty if there is none.
         parse: function that parses the response of the RPC.
         reads: whether the operation changes no data, so that the client may send it several times.
+        is_idempotent: whether a write may be sent several times without a session. Its caller handles the error that
+            a second copy gets.
         is_stream: the RPC returns several messages. The client joins these messages and parses them as one message.
         otherwise: another kind with the same effect, which is used if the server does not have this RPC.
     """
@@ -33,6 +35,7 @@ class Kind:
     path: str
     parse: Callable[[bytes], Any]
     reads: bool = False
+    is_idempotent: bool = False
     is_stream: bool = False
     otherwise: Kind | None = None
 
@@ -208,7 +211,7 @@ class Operation(Generic[T]):
     @property
     def is_repeatable(self) -> bool:
         """Whether the client can send the operation again without applying it twice."""
-        return self.kind.reads or self.session is not None
+        return self.kind.reads or self.session is not None or self.kind.is_idempotent
 
     @property
     def outcome_unsent(self) -> Outcome:

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from raftkv import Limits
 from raftkv.client.transport import pool as pool_module
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
@@ -27,7 +28,7 @@ async def test_the_first_of_several_endpoints_that_connect_together_is_used(monk
     monkeypatch.setattr(Connection, "connect", connect)
     monkeypatch.setattr(pool_module, "STAGGER_S", 0.001)
     addresses = [f"127.0.0.1:{port}" for port in range(1, 21)]
-    pool = Pool(Access(tuple(addresses)), connect_timeout_s=WAIT_S)
+    pool = Pool(Access(tuple(addresses)), Limits(connect_timeout_s=WAIT_S))
 
     connection = await pool.connect()
 

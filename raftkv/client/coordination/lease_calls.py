@@ -11,8 +11,12 @@ from typing import Final
 from raftkv.client.operation import Kind, Operation
 from raftkv.pb import paths, rpc_pb2
 
-GRANT: Final = Kind(name="lease_grant", path=paths.LEASE_GRANT, parse=rpc_pb2.LeaseGrantResponse.FromString)
-REVOKE: Final = Kind(name="lease_revoke", path=paths.LEASE_REVOKE, parse=rpc_pb2.LeaseRevokeResponse.FromString)
+GRANT: Final = Kind(
+    name="lease_grant", path=paths.LEASE_GRANT, parse=rpc_pb2.LeaseGrantResponse.FromString, is_idempotent=True
+)
+REVOKE: Final = Kind(
+    name="lease_revoke", path=paths.LEASE_REVOKE, parse=rpc_pb2.LeaseRevokeResponse.FromString, is_idempotent=True
+)
 KEEP_ALIVE: Final = Kind(
     name="lease_keep_alive",
     path=paths.LEASE_KEEP_ALIVE,

@@ -26,7 +26,7 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, answer_in, failure_of_stream, numbered
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.login import is_over
-from raftkv.client.transport.operation_queue import NEVER, InFlightCall
+from raftkv.client.transport.operation_queue import InFlightCall
 from raftkv.client.transport.outcomes import unreadable
 from raftkv.client.transport.session import Session
 from raftkv.errors import Code, ConfigError
@@ -53,9 +53,8 @@ HandOver = Callable[[InFlightCall, Answer | None], Any]
 class DirectLine:
     """A blocking stream of batches, which one thread at a time uses."""
 
-    def __init__(self, access: Access, stall_s: float) -> None:
+    def __init__(self, access: Access) -> None:
         self._access = access
-        self._stall_s = stall_s if len(access.endpoints) > 1 else NEVER
         self._user: dict[None, object] = {}
         """Holds the current user. Unlike with a lock, an interrupted thread can tell whether it had got its turn."""
         self._channel: Channel | None = None
@@ -178,6 +177,7 @@ class DirectLine:
             connection.cluster_version = answer.cluster_version
             if (only := answers[0]).HasField(operation.kind.name):
                 operation.settle(None)
+                connection.silence.answered(self._used_at, time.monotonic())
                 if session is not None:
                     session.used()
                 return getattr(only, operation.kind.name)
@@ -197,15 +197,17 @@ class DirectLine:
         assert channel is not None and stream is not None, "the line is not open"  # noqa: PT018
         self._number += 1
         stream.send(numbered(self._number, batch_request((operation,)), operation.deadline))
-        now = heard_at = time.monotonic()
+        sent_at = now = time.monotonic()
+        deadline, size, has_heard = operation.deadline, len(operation.request), True
         while True:
-            has_heard = channel.exchange(min(operation.deadline, heard_at + self._stall_s, now + SIGNALS_S))
+            if has_heard:
+                leave_at = connection.silence.leave_at(sent_at=sent_at, deadline=deadline, heard_at=now, size=size)
+            has_heard = channel.exchange(min(deadline, leave_at, now + SIGNALS_S))
             if stream.is_readable:
                 break
             now = time.monotonic()
-            heard_at = now if has_heard else heard_at
             is_left = connection.retired or not connection.is_ready
-            if now >= min(operation.deadline, heard_at + self._stall_s) or (is_left and not has_heard):
+            if now >= deadline or (not has_heard and (is_left or now >= leave_at)):
                 return None
         try:
             if (raw := stream.read()) is None:

@@ -150,7 +150,7 @@ class Runner:
         self._access = access
         self._created_in = os.getpid()
         self._limits = limits
-        self._line = DirectLine(access, limits.stall_s)
+        self._line = DirectLine(access)
         self._process = self._created_in
         self._locks = {self._process: threading.RLock()}
         """Each process has its own lock, because a fork can copy one that another thread holds."""
@@ -387,7 +387,7 @@ class Runner:
                 _of_parent.append((self._loop, self._engine))
             self._thread = self._loop = self._engine = self._stop = None
             self._line.abort()
-            self._line = DirectLine(self._access, self._limits.stall_s)
+            self._line = DirectLine(self._access)
             self._inbox, self._told, self._drain_s = deque(), False, 0.0
             self._deferred = {}
             self._users = {user for user in self._users if user.leave_to_parent()}

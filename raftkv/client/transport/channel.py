@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
+from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.errors import Code, RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.connect_reason import HUNG_UP, reason_of
@@ -53,6 +54,7 @@ class Call(Stream):
 
     __slots__ = (
         "_channel",
+        "_is_sign_of_life",
         "_messages",
         "_news",
         "_on_end",
@@ -63,10 +65,11 @@ class Call(Stream):
         "end",
     )
 
-    def __init__(self, channel: Channel, carrier: Connection, number: int) -> None:
+    def __init__(self, channel: Channel, carrier: Connection, number: int, path: str) -> None:
         super().__init__(carrier, number)
         self.end: End | None = None
         self._channel = channel
+        self._is_sign_of_life = path not in NO_SIGN_OF_LIFE
         self._messages = Messages(MESSAGE_BYTES_MAX)
         self._read: deque[bytes] = deque()
         """Received messages that the caller has not read yet."""
@@ -127,7 +130,8 @@ class Call(Stream):
             self._end(end, ErrorCode.CANCEL)
 
     def received(self, piece: bytes, is_last: bool) -> None:
-        self._channel.answered_at = time.monotonic()
+        if self._is_sign_of_life:
+            self._channel.answered_at = time.monotonic()
         try:
             messages = self._messages.cut(piece)
         except RequestError as error:
@@ -248,7 +252,7 @@ class Channel(asyncio.Protocol):
             headers = request_headers(self._authority, path, is_secure=self._is_secure, metadata=fields)
             self._headers[known] = headers
         headers += timeout_header(timeout)
-        call = self._carrier.ask(lambda carrier, number: Call(self, carrier, number), headers)
+        call = self._carrier.ask(lambda carrier, number: Call(self, carrier, number, path), headers)
         if self._timer is None:
             self._look_again()
         return call

@@ -17,12 +17,14 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from raftkv.client.limits import Limits
 from raftkv.client.operation import Kind
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.interface import GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
 from raftkv.client.transport.outcomes import CallFailed, failure_of, unreadable
+from raftkv.client.transport.silence import Silence
 from raftkv.errors import Code, Outcome
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.pb import paths, store_pb2
@@ -42,6 +44,7 @@ class Connection:
 
     Attributes:
         address: "HOST:PORT", or "https://HOST:PORT" for TLS.
+        silence: decides when to leave the server; shared by the connections of a pool.
         loop: the event loop to which the connection belongs.
         refusal: why the attempt to connect failed; empty if unknown.
         batches: whether the server supports batches; None: unknown.
@@ -52,8 +55,9 @@ class Connection:
         retired: whether the connection accepts no new calls and is closed after the last response.
     """
 
-    def __init__(self, address: str, access: Access) -> None:
+    def __init__(self, address: str, access: Access, silence: Silence | None = None) -> None:
         self.address = address
+        self.silence = silence or Silence(Limits().stall_s, 1)
         self.loop = asyncio.get_running_loop()
         self.refusal = ""
         self.batches: bool | None = None

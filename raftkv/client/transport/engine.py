@@ -28,8 +28,9 @@ from raftkv.client.limits import Limits
 from raftkv.client.operation import OPEN_SESSION, Operation, batch_request
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
-from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, too_late
+from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.pool import Pool, ask_one
 from raftkv.client.transport.session import Session
 from raftkv.client.watches.watch_pool import WatchPool
@@ -72,7 +73,7 @@ class Engine:
     def __init__(self, access: Access, limits: Limits) -> None:
         self._limits = limits
         self._loop = asyncio.get_running_loop()
-        self._pool = Pool(access, connect_timeout_s=limits.connect_timeout_s)
+        self._pool = Pool(access, limits)
         self._queue = OperationQueue(operations_max=limits.queue_operations_max, bytes_max=limits.queue_bytes_max)
         self._watch_pool: WatchPool | None = None
         self._session: Session | None = None
@@ -130,7 +131,7 @@ class Engine:
         self._in_flight.add(call)
         self._expire(call, time.monotonic())
         if operation.waiter.done():
-            self._leave_if_stalled(call, time.monotonic())
+            self._note_end(call, None)
         else:
             self._leave_stalled(call)
         self._landed(call)
@@ -271,7 +272,7 @@ class Engine:
             if connection is None or not connection.is_ready:
                 self._reconnect(connection)
                 break
-            if (head.in_doubt or not head.kind.path) and connection.batches is False:
+            if connection.batches is False and ((head.in_doubt and not head.kind.is_idempotent) or not head.kind.path):
                 queue.pop().fail(
                     Unavailable(f"{connection.address} does not support sessions", outcome=head.outcome_unsent)
                 )
@@ -334,8 +335,7 @@ class Engine:
         for operation in call.operations:
             operation.was_sent = True
         self._in_flight.add(call)
-        if len(self._pool.addresses) > 1:
-            self._arm(call.stalls_at(self._limits.stall_s))
+        self._arm(call.stalls_at())
         request = batch_request(call.operations) if call.batched else call.operations[0].request
         if not (call.batched and call.connection.send_batch(request, call.latest, partial(self._ended, call))):
             self.spawn(self._carry_out(call, request))
@@ -360,6 +360,7 @@ class Engine:
         """Process the response to a call, or the `Failure` that explains why there is none."""
         if self._closed:
             return  # All callers already have an error.
+        self._note_end(call, answer)
         try:
             if isinstance(answer, Failure):
                 self._call_failed(call, answer)
@@ -374,6 +375,16 @@ class Engine:
             raise
         finally:
             self._landed(call)
+
+    def _note_end(self, call: InFlightCall, answer: Any) -> None:
+        """Report a finished call to `Silence`."""
+        now, silence = time.monotonic(), self._pool.silence
+        if answer is None or is_unserved(answer):
+            if call.connection is self._pool.current:
+                silence.timed_out(call.started, min(now, call.latest))
+                self._arm(now)  # Other calls stall sooner now.
+        elif call.operations[0].kind.path not in NO_SIGN_OF_LIFE and not call.is_overtaken:
+            silence.answered(call.started, now)
 
     def _landed(self, call: InFlightCall) -> None:
         """Free the slot of a finished call. `_flush` is scheduled after the callers that were just woken, so that it
@@ -561,11 +572,13 @@ class Engine:
             why = self._trouble or operation.trouble or why
             operation.fail(too_late(f"{what} ({why})", operation.outcome_unsent, kind=kind))
         next_at = min(self._queue.earliest, self._resume_at if self._queue and self._resume_at > now else NEVER)
+        size = sum(len(o.request) for call in self._in_flight if not call.moved for o in call.operations)
         for call in list(self._in_flight):
             if call.earliest <= now:
                 self._expire(call, now)
-            self._leave_if_stalled(call, now)
-            next_at = min(next_at, call.earliest, self._stall_check_at(call))
+            if self._stall_check_at(call, size) <= now:
+                self._leave_stalled(call)
+            next_at = min(next_at, call.earliest, self._stall_check_at(call, size))
         if next_at < NEVER:
             self._arm(next_at)
         self._flush_soon()
@@ -581,17 +594,11 @@ class Engine:
             else:
                 call.earliest = min(call.earliest, operation.deadline)
 
-    def _stall_check_at(self, call: InFlightCall) -> float:
-        if call.connection.retired or len(self._pool.addresses) == 1:
-            return NEVER
-        return max(call.stalls_at(self._limits.stall_s), self._awake_since + READING_S)
-
-    def _leave_if_stalled(self, stalled: InFlightCall, now: float) -> None:
-        """Leave the server of a call if it was silent for too long, and send its repeatable operations elsewhere."""
-        if self._stall_check_at(stalled) <= now:
-            self._leave_stalled(stalled)
+    def _stall_check_at(self, call: InFlightCall, size: int) -> float:
+        return NEVER if call.moved else max(call.stalls_at(size), self._awake_since + READING_S)
 
     def _leave_stalled(self, stalled: InFlightCall) -> None:
+        """Leave a silent server, and send its repeatable operations elsewhere."""
         self._trouble = f"{stalled.connection.address} accepts calls and does not answer"
         self._leave(stalled.connection)
         if self._watch_pool is not None:

@@ -25,7 +25,7 @@ import grpc.aio
 
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.transport.channel import CLOSE_S
-from raftkv.client.transport.interface import Metadata
+from raftkv.client.transport.interface import NO_SIGN_OF_LIFE, Metadata
 from raftkv.errors import Code, ConfigError
 from raftkv.net.grpc_messages import OUTCOME_KEY
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
@@ -112,7 +112,7 @@ class GrpcioChannel:
             async with asyncio.timeout(timeout):  # grpcio's deadline does not cover interceptors.
                 if is_stream:
                     return await self._ask_stream(path, message, metadata)
-                with self.receiving():
+                with self.receiving(is_sign_of_life=path not in NO_SIGN_OF_LIFE):
                     return await self._ask_unary(path, message, timeout, metadata)
         except TimeoutError:
             raise CallEnded(End(Code.DEADLINE_EXCEEDED, "Deadline Exceeded")) from None
@@ -140,7 +140,7 @@ class GrpcioChannel:
         return b"".join(answers)
 
     @contextmanager
-    def receiving(self) -> Iterator[None]:
+    def receiving(self, *, is_sign_of_life: bool = True) -> Iterator[None]:
         """A context manager for the wait for a response. It converts every failure to `CallEnded`."""
         try:
             yield
@@ -152,7 +152,8 @@ class GrpcioChannel:
             if not _has_status(error) or (end.code is Code.UNAVAILABLE and not end.declared):
                 self.is_open = False
             raise CallEnded(end) from error
-        self.answered_at = time.monotonic()
+        if is_sign_of_life:
+            self.answered_at = time.monotonic()
 
     async def close(self) -> None:
         self.is_open = False

@@ -5,11 +5,15 @@ channel of grpcio. Messages are encoded, and everything runs on the client's eve
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from raftkv.net.grpc_status import End
+from raftkv.pb import paths
 
 Metadata = Sequence[tuple[str, str]]
+
+NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE})
+"""Responses to these RPCs do not end a silence, because a member whose disk hangs still sends them."""
 
 
 class GrpcCall(Protocol):
@@ -47,7 +51,7 @@ class GrpcChannel(Protocol):
     """The calls to one server. It is never used again after its connection has ended."""
 
     answered_at: float
-    """`time.monotonic()` at which data of a response last arrived."""
+    """`time.monotonic()` at which data of a response last arrived, except for `NO_SIGN_OF_LIFE`."""
 
     @property
     def is_open(self) -> bool:

@@ -153,12 +153,17 @@ class InFlightCall:
         self.latest = max(deadlines)
         self.moved = False  # Whether repeatable operations of this call were queued again for another endpoint.
 
-    def stalls_at(self, stall_s: float) -> float:
-        """Return the time at which a silent server counts as unresponsive. The wait doubles each time the operations
-        move to another server, because all servers might be slow.
-        """
+    def stalls_at(self, size: int = 0) -> float:
+        """Return the time at which the server counts as silent; see `Silence.leave_at`."""
         moves = min(operation.moves for operation in self.operations)
-        return max(self.started, self.connection.answered_at) + stall_s * (1 << moves)
+        return self.connection.silence.leave_at(
+            sent_at=self.started, deadline=self.latest, heard_at=self.connection.answered_at, moves=moves, size=size
+        )
+
+    @property
+    def is_overtaken(self) -> bool:
+        """Whether the client has left the server, and no caller needs its response any more."""
+        return self.moved and all(operation.waiter.done() for operation in self.operations)
 
     def has_moved(self, operation: Operation[Any]) -> bool:
         """Return whether the operation was already moved to another call."""

@@ -154,6 +154,13 @@ def failure_in_answer(failure: store_pb2.Failure) -> Failure:
     return Failure(_code(failure.code), failure.message, outcome, limit=failure.limit)
 
 
+def is_unserved(answer: object) -> bool:
+    """Whether a response or a `Failure` only says that the server could not execute the call in time."""
+    if isinstance(answer, store_pb2.BatchResponse):
+        return all(one.failure.code in _SILENCE for one in answer.answers)
+    return isinstance(answer, Failure) and answer.is_silence
+
+
 def unreadable(address: str, error: DecodeError) -> Failure:
     """Interpret an invalid response."""
     return Failure(Code.INTERNAL, f"{address} sent a malformed response: {error}", Outcome.UNKNOWN)

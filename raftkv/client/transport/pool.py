@@ -4,7 +4,8 @@
        ▲
        └── the first attempt that connects
 
-If an endpoint refuses the connection, or does not answer within `STAGGER_S`, the next one is tried, too.
+If an endpoint refuses the connection, or does not answer within `STAGGER_S`, the next one is tried, too. A single
+endpoint that does not answer gets a second attempt, which a load balancer can lead to another member.
 """
 
 from __future__ import annotations
@@ -14,10 +15,12 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, T
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import CallFailed, too_late
+from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
 
 log = logging.getLogger("raftkv.client")
@@ -36,10 +39,11 @@ class Pool:
         current: the connection in use; None before `connect`, and after the connection was lost.
     """
 
-    def __init__(self, access: Access, *, connect_timeout_s: float) -> None:
+    def __init__(self, access: Access, limits: Limits) -> None:
         self.addresses = access.endpoints
         self.current: Connection | None = None
-        self._connect_timeout_s = connect_timeout_s
+        self.silence = Silence(limits.stall_s, len(self.addresses))
+        self._limits = limits
         self._access = access
         self._refusals: dict[str, str] = {}
         self._next = 0
@@ -53,13 +57,14 @@ class Pool:
 
     def another(self) -> Pool:
         """Return a pool for the same endpoints with its own connections."""
-        return Pool(self._access, connect_timeout_s=self._connect_timeout_s)
+        return Pool(self._access, self._limits)
 
     def drop(self, connection: Connection) -> None:
         """Retire a failed connection, and advance to the next endpoint. Further calls for it do not advance again."""
         if connection is self.current:
             log.warning("lost %s", connection.address)
             self.current = None
+            self.silence.left()
             self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
         connection.retired = True
         self.landed(connection)
@@ -72,17 +77,23 @@ class Pool:
     async def connect(self) -> Connection | None:
         """Connect to the first endpoint that answers; None if all refuse or do not answer in time."""
         addresses = self.addresses[self._next :] + self.addresses[: self._next]
+        is_single, stagger_s = len(addresses) == 1, STAGGER_S
+        if is_single and self._limits.stall_s < self._limits.connect_timeout_s:
+            addresses, stagger_s = addresses * 2, self._limits.stall_s
         attempts: dict[asyncio.Task[bool], Connection] = {}
         try:
             for position, address in enumerate(addresses):
                 connection = self.open(address)
                 attempts[asyncio.create_task(connection.connect())] = connection
                 last = position == len(addresses) - 1
-                self.current = await self._first(attempts, self._connect_timeout_s if last else STAGGER_S, all_of=last)
+                limit_s = self._limits.connect_timeout_s if last else stagger_s
+                self.current = await self._first(attempts, limit_s, all_of=last)
                 if self.current is not None:
                     log.info("connected to %s", self.current.address)
                     self._refusals.clear()
                     return self.current
+                if is_single and not attempts:
+                    break  # It has refused.
             self._refusals |= {connection.address: "no answer" for connection in attempts.values()}
             return None
         finally:
@@ -90,7 +101,7 @@ class Pool:
 
     def open(self, address: str) -> Connection:
         """Create a connection for the caller to connect. It is closed with the pool, or when retired and idle."""
-        connection = Connection(address, self._access)
+        connection = Connection(address, self._access, self.silence)
         self._open.add(connection)
         return connection
 

@@ -173,6 +173,11 @@ class WatchCursor:
         return self._request.key
 
     @property
+    def resumes_at(self) -> int:
+        """The revision that another server must still have to continue the watch; 0: none."""
+        return max(self._first, self.revision)
+
+    @property
     def subject(self) -> str:
         """A description of the watched keys for error messages."""
         key, end = self._request.key, self._request.range_end
@@ -187,7 +192,7 @@ class WatchCursor:
         """Return the request that continues the watch at the next server."""
         self._arrived = []
         if self.revision:
-            self._request.start_revision = max(self._first, self.revision)
+            self._request.start_revision = self.resumes_at
         return rpc_pb2.WatchRequest(create_request=self._request).SerializeToString()
 
     def take(self, response: rpc_pb2.WatchResponse) -> list[WatchBatch]:

@@ -3,21 +3,25 @@ change endpoints without disturbing those calls.
 
 HTTP/2 pings need at least eight seconds to detect a silent server. If a server sends nothing to its watches for a
 second, the client therefore requests its status, and moves the watches if there is no answer.
+
+A quiet watch whose position was compacted cannot continue elsewhere. Its stream therefore stays until `LIFE_S`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 from typing import Final, Protocol
 
-from raftkv.client.operation import STATUS
+from raftkv.client.operation import RANGE, STATUS
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.pool import Pool
+from raftkv.client.transport.silence import DOUBLINGS_MAX
 from raftkv.client.watches.watch_stream import WatchStream
-from raftkv.errors import Code, Outcome
-from raftkv.pb import paths
+from raftkv.errors import COMPACTED, Code, Outcome
+from raftkv.pb import paths, rpc_pb2
 
 REQUIRE_LEADER: Final = (("hasleader", "true"),)
 """With this header, a server without a leader ends the stream, and its watches continue at another server."""
@@ -29,8 +33,8 @@ RETRY_S: Final = 0.05
 """Pause, in seconds, before the client tries all endpoints again after none of them could be reached."""
 QUIET_S: Final = 1.0
 """Time without any data after which a server is asked for its status."""
-LIFE_S: Final = 2.0
-"""Time limit for the response to the request for a server's status."""
+LIFE_S: Final = 3.0
+"""Time limit for the response to the request for a server's status. A shorter disturbance ends no watch."""
 _LOGIN_S: Final = 5.0
 
 
@@ -51,6 +55,10 @@ class WatchPool:
         self._shared: WatchStream | None = None
         """The shared stream to which the client adds new watches."""
         self._looking: asyncio.Task[None] | None = None
+        self._moving: dict[WatchStream, asyncio.Task[None]] = {}
+        self._expected: tuple[Connection, float, asyncio.TimerHandle] | None = None
+        """Where and when a request was sent, and the timer that checks for a response."""
+        self._moves = 0
         self._trouble = ""
         self.is_closed = False
 
@@ -76,6 +84,7 @@ class WatchPool:
                 connection = await self._connected()
                 try:
                     await connection.log_in(_LOGIN_S)
+                    self._expect_response(connection)
                     if is_shared and self._shared is not None and self._shared.is_usable(connection):
                         return self._shared
                     stream = await self._begin_stream(connection, is_shared=is_shared)
@@ -110,6 +119,8 @@ class WatchPool:
 
     def _stream_ended(self, stream: WatchStream, is_failure: bool) -> None:
         self._streams.discard(stream)
+        if stream in self._moving:
+            self._moving[stream].cancel()
         connection = stream.connection
         connection.unary_calls_in_flight -= 1
         if self.is_closed:
@@ -124,7 +135,52 @@ class WatchPool:
         if current is not None and current.address == address:
             self._pool.drop(current)
         for stream in [stream for stream in self._streams if stream.connection.address == address]:
-            stream.abandon("does not answer")
+            if stream not in self._moving and not self.is_closed:
+                self._moving[stream] = asyncio.create_task(self._move(stream))
+                self._moving[stream].add_done_callback(partial(self._moving.pop, stream))
+
+    def _expect_response(self, connection: Connection) -> None:
+        """Suspect the server if it stays silent from now on, unless an earlier request is still unanswered."""
+        if self._expected is not None:
+            earlier, asked_at, _ = self._expected
+            if earlier is connection and connection.answered_at < asked_at:
+                return
+            self._expect_nothing()
+        now = time.monotonic()
+        at = connection.silence.leave_at(sent_at=now, deadline=now + LIFE_S, heard_at=now, moves=self._moves)
+        self._expected = connection, now, connection.loop.call_later(at - now, self._judge, connection, now)
+
+    def _expect_nothing(self) -> None:
+        if self._expected is not None:
+            self._expected[2].cancel()
+            self._expected = None
+
+    def _judge(self, connection: Connection, asked_at: float) -> None:
+        self._expected = None
+        if connection.answered_at >= asked_at:
+            self._moves = 0
+        elif connection is self._pool.current and self._streams:
+            self._moves = min(self._moves + 1, DOUBLINGS_MAX)
+            self.suspect(connection.address)
+
+    async def _move(self, stream: WatchStream) -> None:
+        """Abandon a stream if the next server has the history that its watches need."""
+        while (cursor := stream.oldest) is not None:
+            request = rpc_pb2.RangeRequest(
+                key=cursor.key, revision=cursor.resumes_at, serializable=True, count_only=True
+            )
+            connection = await self.connection()
+            try:
+                await connection.call_unary(RANGE, request.SerializeToString(), LIFE_S)
+            except CallFailed as failed:
+                if failed.failure.message == COMPACTED:
+                    return
+                if failed.failure.is_silence:
+                    self._pool.drop(connection)
+                    await asyncio.sleep(RETRY_S)
+                    continue
+            break
+        stream.abandon("does not answer")
 
     def add(self, watch: OpenWatch) -> None:
         """Register a watch, so that its server is checked, and `close` ends it."""
@@ -151,11 +207,16 @@ class WatchPool:
     async def _ask(self, connection: Connection) -> None:
         """Check that a server responds, by asking for its status. An error also counts as a response."""
         connection.unary_calls_in_flight += 1
+        if connection is self._pool.current:
+            self._expect_response(connection)
         try:
             await connection.call_unary(STATUS, b"", LIFE_S)
         except CallFailed as failed:
             if failed.failure.code is Code.DEADLINE_EXCEEDED:
-                self.suspect(connection.address)
+                for stream in [stream for stream in self._streams if stream.connection is connection]:
+                    stream.abandon("does not answer")
+            else:
+                self._expect_nothing()
         finally:
             connection.unary_calls_in_flight -= 1
             if not self.is_closed:
@@ -164,9 +225,12 @@ class WatchPool:
     async def close(self) -> None:
         """End all watches, and close the connections. This method can be called several times."""
         self.is_closed = True
-        looking, self._looking = self._looking, None
-        if looking is not None:
-            looking.cancel()
-            await asyncio.wait((looking,))
+        tasks = [*self._moving.values(), *([self._looking] if self._looking else [])]
+        self._looking = None
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
         await asyncio.gather(*(watch.close() for watch in self._watches))
+        self._expect_nothing()
         await self._pool.close()

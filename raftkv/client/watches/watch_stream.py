@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import GrpcCall
+from raftkv.client.watches.watch_cursor import WatchCursor
 from raftkv.errors import Code
 from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
@@ -34,6 +35,8 @@ _PROGRESS_REQUEST: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchPr
 
 class Watcher(Protocol):
     """Interface of an object that receives the responses and the end of a watch."""
+
+    cursor: WatchCursor
 
     def heard(self, response: rpc_pb2.WatchResponse) -> None:
         """A response has arrived."""
@@ -110,6 +113,12 @@ class WatchStream:
         """Watches that asked after the last progress request was sent. Its response might be too old for them."""
         self._progress_timer: asyncio.TimerHandle | None = None
         call.listen(self._receive, self._finish, lambda: None)
+
+    @property
+    def oldest(self) -> WatchCursor | None:
+        """The position that a compaction would pass first, of the watches that have one."""
+        cursors = (place.watcher.cursor for place in self._places)
+        return min((one for one in cursors if one.resumes_at), key=lambda one: one.resumes_at, default=None)
 
     def is_usable(self, connection: Connection) -> bool:
         """Return whether new watches may use this stream, which must belong to the current connection and login."""
