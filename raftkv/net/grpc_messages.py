@@ -42,6 +42,10 @@ _TRANSPORT_FIELDS = frozenset(
     {b"te", b"content-type", b"content-length", b"accept-encoding", b"user-agent"}
     | {b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
+GO_CLIENT_HEADER: Final = "client-api-version"
+"""etcd's Go client sends this header with every call."""
+RESUMES_HEADER: Final = "raftkv-resumes"
+"""With this header, a client asks a member to end its watch stream early if another member might be better."""
 GRPC_OVERHEAD_BYTES = 512 * 1024
 """As in etcd, a server receives messages that are this much larger than `--max-request-bytes`."""
 

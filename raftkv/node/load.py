@@ -13,13 +13,15 @@ from raftkv.node.health.health import Health, Severity
 from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.lags import Lags
 from raftkv.node.health.peer_loads import PeerLoads
-from raftkv.node.health.serving import ISOLATED, Serving
+from raftkv.node.health.peer_table import PeerTable
+from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Serving, Trouble
+from raftkv.node.health.waits import Waits
 from raftkv.node.health.watchdogs import HealthMonitor
-from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits, Stragglers
+from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits, stragglers
 from raftkv.node.requests.requests import Requests
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId
-from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, PeerLoad, PeerLost, SnapshotSlow
+from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, PeerLoad, PeerLost
 
 log = logging.getLogger("raftkv.node")
 
@@ -50,68 +52,63 @@ class Load:
         self._raft = raft
         self._monitor = monitor
         self._flight = flight
-        self._snapshot_waits = SnapshotWaits(raft)
+        timeout_s = raft.configured_timeout_ticks * tick_s
+        peers = self.peer_table = PeerTable()
+        self._snapshot_waits = SnapshotWaits(raft, peers)
         self.pacer = Pacer(raft.node_id, self._loop.time())
-        self.peer_loads = PeerLoads(raft)
-        self.lags = Lags(raft, self._loop.time())
-        self.serving = Serving(raft, timeout_s=raft.configured_timeout_ticks * tick_s)
-        self.isolation = Isolation(
-            raft, timeout_s=raft.configured_timeout_ticks * tick_s, has_tie_breaker=has_tie_breaker
-        )
-        self._stragglers = Stragglers(raft)
+        self.peer_loads = PeerLoads(raft, peers)
+        self.lags = Lags(raft, peers, self._loop.time())
+        self.waits = Waits(raft, peers, timeout_s=timeout_s)
+        self._isolation = Isolation(raft, peers, timeout_s=timeout_s, has_tie_breaker=has_tie_breaker)
+        self.serving = Serving(timeout_s=timeout_s)
         self._bad_link_until = -math.inf
         self.health = Health()
 
     @property
     def needs_every_tick(self) -> bool:
-        return self._monitor is not None and (self._monitor.is_watching or bool(self.serving.reason))
+        return self._monitor is not None and (self._monitor.is_watching or bool(self.serving.advice))
 
     def handle(self, event: PeerEvent) -> None:
-        self.lags.handle(event)
-        self.isolation.handle(event)
+        self.peer_table.handle(event, self._loop.time())
         match event:
             case PeerLoad(node, backlog_s):
                 if backlog_s and (event.member or node) in self._unhelped():
                     backlog_s = 0.0
                 self.pacer.peer_reported(node, backlog_s, self._loop.time(), member=event.member)
-                self.peer_loads.received(event)
             case PeerCondition(node):
-                self.serving.received(event)
                 self._snapshot_waits.reached(node, event.commit_index)
-                self._stragglers.reported(node, event.speed)
-            case PeerConnected(node):
-                self._stragglers.reported(node, 0.0)
-                self.peer_loads.connected(node)
-                self.serving.connected(node)
-            case SnapshotSlow(node):
-                self._snapshot_waits.found_slow(node, self._loop.time())
+            case PeerConnected():
+                self.peer_loads.repeat()
             case PeerLost(node):
                 self.pacer.peer_reported(node, 0.0, self._loop.time())
                 self._snapshot_waits.peer_lost(node)
-                self.serving.peer_lost(node)
-                self._stragglers.peer_lost(node, self._loop.time())
 
     def _unhelped(self) -> set[NodeId]:
-        return self._stragglers.found(self._loop.time(), self.pacer.speed)
+        return stragglers(self._raft, self.peer_table, self._loop.time(), self.pacer.speed)
 
     def link_rejected(self) -> None:
         """Record that a quorum has objected to this node as its leader."""
         self._bad_link_until = self._loop.time() + BAD_LINK_S
 
-    def check_serving(self, passed_s: float, requests: Requests, *, done_index: int, round_trip_s: float) -> None:
-        """Refuse requests while other members can serve them much better. See `Serving.tick`."""
+    def check_serving(self, passed_s: float, requests: Requests, *, done_index: int) -> None:
+        """Update `serving`. See `Waits.tick` for the arguments."""
+        serving, has_leader = self.serving, bool(self._raft.leader)
+        self.peer_table.tick(passed_s)
+        cut, wait, is_stuck = self._isolation.tick(passed_s), Trouble(), False
         if self._monitor is not None and self._monitor.is_on:
-            signs, serving = self._monitor.signs, self.serving
+            signs = self._monitor.signs
             unanswered_s = requests.overdue_s(passed_s)
-            serving.tick(
-                passed_s,
-                signs,
-                done_index=done_index,
-                unanswered_s=unanswered_s,
-                round_trip_s=round_trip_s,
-                is_isolated=self.isolation.tick(passed_s),
+            wait = self.waits.tick(
+                passed_s, signs, done_index=done_index, unanswered_s=unanswered_s, is_excused=serving.is_defragmenting
             )
-            requests.stand_aside(serving.refusal, can_read=signs.apply_wait_s < serving.patience_s / 2)
+            is_stuck = signs.apply_wait_s >= self.waits.patience_s / 2
+        serving.tick(passed_s, cut if cut.reason and cut.waited_s >= wait.waited_s else wait, has_leader=has_leader)
+        requests.is_state_stuck = is_stuck
+
+    def leader_known(self) -> None:
+        """Serve without waiting for the next tick, unless this member has a trouble of its own."""
+        if self.serving.reason in ("", ISOLATED, NO_QUORUM):
+            self.serving.tick(0.0, Trouble(), has_leader=True)
 
     def snapshot_wanted(self, node: NodeId) -> None:
         self._snapshot_waits.began(node, self._loop.time())
@@ -124,8 +121,9 @@ class Load:
         health = self._monitor.look(self._raft, apply_queued_index=apply_queued_index, loop_lag_s=loop_lag_s)
         if self._loop.time() < self._bad_link_until:
             health = Health(max(health.severity, Severity.SLOW), (*health.reasons, BAD_LINK))
-        if (reason := self.serving.reason) not in ("", ISOLATED):  # The others might be the ones that have failed.
-            health = Health(max(health.severity, Severity.SLOW), (*health.reasons, f"it refuses requests: {reason}"))
+        if (reason := self.serving.reason) not in ("", ISOLATED, NO_QUORUM):  # The others might have failed instead.
+            effect = "it refuses requests" if self.serving.refusal else "its requests wait"
+            health = Health(max(health.severity, Severity.SLOW), (*health.reasons, f"{effect}: {reason}"))
         self.health = health
         self._raft.set_severity(self.peer_loads.severity_for_raft(health.severity, self._monitor.judge.strain))
         if self.health.severity is before.severity:

@@ -126,9 +126,11 @@ class Node:
         self.load = Load(
             raft, monitor, self.flight, tick_s=config.tick_s, has_tie_breaker=lambda: tie_breaker() is not None
         )
+        self.serving = self.load.serving
         self._requests = Requests(
             raft,
             self.load.pacer,
+            self.serving,
             incarnation=incarnation,
             first_sequence=first_sequence,
             repropose_ticks=config.repropose_ticks,
@@ -433,7 +435,7 @@ class Node:
         passed_s, self._ticks_since_look = self._ticks_since_look * self._config.tick_s, 0
         load, peers, applied_index = self.load, self.peers, self._raft.applied_index
         done_index = applied_index if self._applier.given_index > applied_index else self._apply_queued_index
-        load.check_serving(passed_s, self._requests, done_index=done_index, round_trip_s=peers.leader_round_trip_s)
+        load.check_serving(passed_s, self._requests, done_index=done_index)
         if report := load.pace(self._requests, members=len(self.members), remote=peers.remote):
             peers.send_load(report)
         peers.tick(passed_s)
@@ -487,7 +489,7 @@ class Node:
                     return
                 self.flight.heard(event.messages)
                 self.peers.received(event.messages)
-                self.load.isolation.received(event.messages[0].sender)
+                self.load.peer_table.received(event.messages[0].sender)
                 for message in event.messages:
                     if self.load.pacer.is_full and isinstance(message, AppendRequest) and message.entries:
                         self.load.pacer.ignored(max(0, message.commit_index - self._raft.last_index))
@@ -610,6 +612,7 @@ class Node:
         else:
             name = self.name_of(state.leader)
             log.info("%s is the leader at term %d; this node: %s", name, state.term, state.role.value)
+        self.load.leader_known()
         self._requests.leader_known()
 
     @property
@@ -618,13 +621,11 @@ class Node:
         return self._raft.membership.voters == {self._raft.node_id}
 
     def _cut_off(self, is_cut_off: bool) -> None:
-        """If this node cannot reach the cluster, refuse requests, so that clients try another node."""
         self.flight.note("reach", cut_off=is_cut_off)
         if is_cut_off:
-            log.warning("cut off from the cluster: requests are refused until that changes")
+            log.warning("cut off from the cluster: requests wait, and are refused if this lasts")
         else:
             log.info("connected to the cluster again")
-        self._requests.refuse(is_cut_off)
 
     def name_of(self, node: NodeId) -> str:
         """A member's name, or its ID in hexadecimal if it has none yet."""

@@ -18,7 +18,7 @@ reports a backlog in its name. A broken member cannot slow the cluster for
 long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
 down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
 
-A minority that is much slower than this node, or that keeps restarting, gets no help at all (`Stragglers`).
+A minority that is much slower than this node, or that keeps restarting, gets no help at all (`stragglers`).
 
 Pacing only delays proposals. It changes neither the log nor any result, so it cannot affect safety.
 """
@@ -26,11 +26,12 @@ Pacing only delays proposals. It changes neither the log nor any result, so it c
 from __future__ import annotations
 
 import math
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.node.health.health import Severity
+from raftkv.node.health.peer_table import PeerTable
 from raftkv.node.recent import RecentRatio
 from raftkv.raft import Raft
 from raftkv.raft.progress import ProgressState
@@ -71,9 +72,8 @@ WAITING_BYTES_MAX: Final = 256 << 20
 """A member that is catching up holds at most this much of the log in memory, however much it has missed."""
 SLOWER_SHARE: Final = 0.5
 """A member that applies entries at less than this share of this node's speed is a straggler."""
-LOSSES_MAX: Final = 3
 LOSSES_WINDOW_S: Final = 30.0
-"""So is a member whose connection has ended `LOSSES_MAX` times within this time."""
+"""So is a member whose connection has ended `peer_table.LOSSES_KEPT` times within this time."""
 
 
 class Pacer:
@@ -207,32 +207,17 @@ class Pacer:
         return lowest
 
 
-class Stragglers:
-    """The peers that would fall behind again as soon as they had caught up, so that helping them would never end."""
+def stragglers(raft: Raft, peers: PeerTable, now_s: float, own_speed: float) -> set[NodeId]:
+    """Return the peers that would fall behind again as soon as they had caught up, so that helping them would never end.
 
-    def __init__(self, raft: Raft) -> None:
-        self._raft = raft
-        self._speeds: dict[NodeId, float] = {}
-        """The speed of each connected peer; 0 if it has reported none."""
-        self._losses: defaultdict[NodeId, deque[float]] = defaultdict(lambda: deque([-math.inf], maxlen=LOSSES_MAX))
-
-    def reported(self, node: NodeId, speed: float) -> None:
-        self._speeds[node] = speed
-
-    def peer_lost(self, node: NodeId, now_s: float) -> None:
-        self._speeds.pop(node, None)
-        self._losses[node].append(now_s)
-
-    def found(self, now_s: float, own_speed: float) -> set[NodeId]:
-        """Return the stragglers; none if a quorum needs some of them. The leader never is one."""
-        raft = self._raft
-        nodes = {
-            node
-            for node, speed in self._speeds.items()
-            if 0 < speed < SLOWER_SHARE * own_speed or now_s - self._losses[node][0] < LOSSES_WINDOW_S
-        } - {raft.leader}
-        others = {raft.node_id, *self._speeds} - nodes
-        return nodes if raft.membership.voters and has_quorum(raft.membership, others) else set()
+    There are none if a quorum needs some of them. The leader never is one.
+    """
+    connected = peers.connected()
+    slow = {one.node for one in peers.conditions() if 0 < one.speed < SLOWER_SHARE * own_speed}
+    restarting = {node for node, peer in connected.items() if now_s - peer.lost_at[0] < LOSSES_WINDOW_S}
+    nodes = (slow | restarting) - {raft.leader}
+    others = {raft.node_id, *connected} - nodes
+    return nodes if raft.membership.voters and has_quorum(raft.membership, others) else set()
 
 
 class SnapshotWaits:
@@ -241,19 +226,16 @@ class SnapshotWaits:
     Without slower writes, the log would grow faster during the transfer than the follower could apply it afterwards.
     """
 
-    def __init__(self, raft: Raft) -> None:
+    def __init__(self, raft: Raft, peers: PeerTable) -> None:
         self._raft = raft
         self._since: dict[NodeId, float] = {}
         self._helped: set[NodeId] = set()
-        self._slow_until: dict[NodeId, float] = {}
+        self._peers = peers
 
     def began(self, node: NodeId, now_s: float) -> None:
         if node not in self._helped:
             self._helped.add(node)
             self._since[node] = now_s
-
-    def found_slow(self, node: NodeId, now_s: float) -> None:
-        self._slow_until[node] = now_s + SLOW_SNAPSHOT_S
 
     def reached(self, node: NodeId, commit_index: int) -> None:
         """A member that is within the log now, and later needs a snapshot on the same connection, is too slow to help."""
@@ -269,9 +251,10 @@ class SnapshotWaits:
         followers = self._raft.status().followers if self._since else {}
         for node, since_s in list(self._since.items()):
             follower = followers.get(node)
+            is_slow = now_s - self._peers[node].slow_snapshot_at < SLOW_SNAPSHOT_S
             if follower is None or follower.state is ProgressState.REPLICATE or now_s - since_s > SNAPSHOT_HELP_S:
                 del self._since[node]
-            elif _deserves_help(follower) and now_s >= self._slow_until.get(node, 0.0) and node not in unhelped():
+            elif _deserves_help(follower) and not is_slow and node not in unhelped():
                 return node
         return NO_NODE
 

@@ -74,8 +74,7 @@ class Peers:
         self.send_load = transport.send_load
         self._fast_failover = FastFailover(raft, inbox)
         self._distance_log = DistanceLog(raft.configured_timeout_ticks * tick_s)
-        self._round_trips_s: dict[NodeId, float] = {}
-        self._lasting_s = load.lags.round_trips_s
+        self._table = load.peer_table
         self.remote: frozenset[NodeId] = frozenset()
         self.ignored = NO_NODE
         self._now = asyncio.get_running_loop().time
@@ -83,7 +82,7 @@ class Peers:
         self._leader_link = LeaderLink(
             raft, transport, timeout_s=raft.configured_timeout_ticks * tick_s, clock=self._now
         )
-        self._former_leaders = FormerLeaders(raft, load.serving.reports)
+        self._former_leaders = FormerLeaders(raft, self._table)
         self._leader, self._leader_term = NO_NODE, 0
         """The current leader, or the last one."""
         self._objectors: set[NodeId] = set()
@@ -95,10 +94,6 @@ class Peers:
         self._members: Sequence[rpc_pb2.Member] = ()
         self._pending_members = PendingMembers()
         self._pending_members.appended(raft.entries(raft.applied_index + 1))
-
-    @property
-    def leader_round_trip_s(self) -> float:
-        return self._round_trips_s.get(self._leader, 0.0)
 
     def tick(self, passed_s: float) -> None:
         raft, link = self._raft, self._leader_link
@@ -123,9 +118,9 @@ class Peers:
         raft, link = self._raft, self._leader_link
         is_current = raft.term == self._leader_term and self._leader not in (NO_NODE, raft.node_id)
         if is_current and raft.node_id in raft.membership.voters:
-            strain = self._load.peer_loads.strain_of(self._leader)
+            strain = self._table[self._leader].strain
             is_used = self._unused_s < USED_S
-            link.tick(passed_s, self._round_trips_s, is_used=is_used, strain=strain, is_lost=not raft.leader)
+            link.tick(passed_s, self._table.round_trips_s(), is_used=is_used, strain=strain, is_lost=not raft.leader)
         objects = is_current and link.objects
         self._report_condition(objects=objects)
         if not (objects and self._has_objecting_quorum()):
@@ -138,14 +133,14 @@ class Peers:
         is_urgent = last is None or last.objects != objects or last.term != raft.term
         if not is_urgent and self._now() - self._condition_at < CONDITION_EVERY_S:
             return
-        wait_s, speed = round(load.serving.reported_wait_s, 1), load.pacer.speed if load.pacer.backlog_s else 0.0
+        wait_s, speed = round(load.waits.reported_wait_s, 1), load.pacer.speed if load.pacer.backlog_s else 0.0
         condition = PeerCondition(raft.node_id, raft.term, raft.commit_index, wait_s, objects, speed)
         if condition != last:
             self._condition, self._condition_at = condition, self._now()
             self._transport.send_condition(condition)
 
     def _has_objecting_quorum(self) -> bool:
-        raft, reports = self._raft, self._load.serving.reports.values()
+        raft, reports = self._raft, self._table.conditions()
         others = [report.node for report in reports if report.objects and report.term == raft.term]
         return has_quorum(raft.membership, {raft.node_id, *others})
 
@@ -180,12 +175,12 @@ class Peers:
     def handle(self, event: PeerEvent) -> None:
         raft = self._raft
         if isinstance(event, PeerProgress | PeerCondition):
-            self._former_leaders.sign_of_life(event.node, self._lasting_s.get(event.node, 0.0))
+            self._former_leaders.sign_of_life(event.node)
         match event:
             case PeerConnected(node):
                 self._flight.peer_connected(node)
                 raft.peer_connected(node)
-                self._round_trips_s[node], self._condition = 0.0, None
+                self._condition = None
                 self._stream_changed(node)
             case PeerCondition(node, term, objects=True) if term == self._led_term:
                 self._objectors.add(node)
@@ -198,14 +193,12 @@ class Peers:
                 if node == raft.leader:
                     self._requests.retry_timer.postpone()
                     self._leader_link.progressed()
-            case RoundTripMeasured(node, round_trip_s):
-                self._round_trips_s[node] = round_trip_s
+            case RoundTripMeasured():
                 self._follow_round_trips()
                 self._log_distance()
             case PeerLost(node, reason):
                 self._flight.peer_lost(node, reason)
                 raft.peer_unreachable(node)
-                self._round_trips_s.pop(node, None)
                 self._stream_changed(node)
             case PeerDead(node, evidence):
                 self._flight.peer_dead(node, evidence)
@@ -220,7 +213,7 @@ class Peers:
             self._requests.retry_unresolved()  # Requests are lost while there is no stream.
 
     def _follow_round_trips(self) -> None:
-        raft, times_s = self._raft, self._round_trips_s
+        raft, times_s = self._raft, self._table.round_trips_s()
         needed_s = round_trips.needed(
             times_s, raft.membership, raft.node_id, leader=self._leader, electing_s=self._electing_s
         )
@@ -233,7 +226,7 @@ class Peers:
         raft.set_remote(self.remote)
 
     def _log_distance(self) -> None:
-        lasting_s = {node: self._lasting_s.get(node, 0.0) for node in self._round_trips_s}
+        lasting_s = {node: peer.lasting_round_trip_s for node, peer in self._table.connected().items()}
         needed_s = round_trips.needed(lasting_s, self._raft.membership, self._raft.node_id, leader=self._leader)
         for node, time_s in lasting_s.items():
             if time_s == needed_s:

@@ -399,7 +399,7 @@ class Server:
             task.cancel()
         await asyncio.gather(*self._background, return_exceptions=True)
         stepped_down = await step_down(self.node, timeout_s=STOP_S)
-        self._services.health.stop()
+        self.node.serving.is_stopping = True
         draining = asyncio.create_task(self._close_ports(max(DRAIN_MIN_S, stop_at - loop.time()) + ANSWER_S))
         if stepped_down:
             with suppress(TimeoutError, Unavailable):

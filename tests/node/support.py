@@ -21,6 +21,7 @@ import pytest
 from raftkv.errors import Outcome, PeerError, RequestError
 from raftkv.node import Applier, Node, NodeConfig
 from raftkv.node.events import Applied, Durable, Installed, JobDone
+from raftkv.node.health.peer_table import PeerTable
 from raftkv.node.tie_breaker import TieBreakerPort
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import (
@@ -402,3 +403,10 @@ class Complaints:
     def __init__(self) -> None:
         self.seen: list[dict[str, Any]] = []
         asyncio.get_running_loop().set_exception_handler(lambda loop, context: self.seen.append(context))
+
+
+def peers_after(*events, now_s=0.0):
+    peers = PeerTable()
+    for event in events:
+        peers.handle(event, now_s)
+    return peers

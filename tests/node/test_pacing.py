@@ -10,7 +10,8 @@ import pytest
 from raftkv.node import pacing
 from raftkv.node.pacing import Pacer, SnapshotWaits
 from raftkv.raft.progress import ProgressState
-from tests.node.support import new_raft
+from raftkv.transport.events import PeerCondition, PeerConnected, PeerLost, SnapshotSlow
+from tests.node.support import new_raft, peers_after
 
 SPEED = 10e6
 TICK_S = 0.01
@@ -95,7 +96,7 @@ def test_the_slowest_member_still_serves_its_own_clients() -> None:
 
 def test_a_follower_gets_help_for_its_snapshots_once_per_connection() -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
-    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})))
+    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers_after())
     waits.began(2, 0.0)
     assert (waits.waiting(1.0), waits.waiting(pacing.SNAPSHOT_HELP_S + 1)) == (2, 0)
 
@@ -161,13 +162,6 @@ def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
     assert not model.pacer.is_catching_up
 
 
-def stragglers_among(speeds: dict[int, float]) -> pacing.Stragglers:
-    stragglers = pacing.Stragglers(new_raft(voters=(1, 2, 3)))
-    for node, speed in speeds.items():
-        stragglers.reported(node, speed)
-    return stragglers
-
-
 @pytest.mark.parametrize(
     ("speeds", "expected"),
     [
@@ -178,16 +172,19 @@ def stragglers_among(speeds: dict[int, float]) -> pacing.Stragglers:
     ],
 )
 def test_only_a_slow_minority_gets_no_help(speeds: dict[int, float], expected: set[int]) -> None:
-    assert stragglers_among(speeds).found(0.0, SPEED) == expected
+    reports = [PeerCondition(node, 1, 0, speed=speed) for node, speed in speeds.items()]
+    peers = peers_after(*map(PeerConnected, speeds), *reports)
+
+    assert pacing.stragglers(new_raft(voters=(1, 2, 3)), peers, 0.0, SPEED) == expected
 
 
 def test_a_member_gets_no_help_while_it_keeps_restarting() -> None:
-    stragglers, found = stragglers_among({2: 0}), []
+    peers, found = peers_after(PeerConnected(2)), []
 
     for now_s in (0, 3, 6, 9, 100):
-        stragglers.peer_lost(3, now_s)
-        stragglers.reported(3, SPEED)
-        found.append(3 in stragglers.found(now_s, SPEED))
+        peers.handle(PeerLost(3), now_s)
+        peers.handle(PeerConnected(3), now_s)
+        found.append(3 in pacing.stragglers(new_raft(voters=(1, 2, 3)), peers, now_s, SPEED))
 
     assert found == [False, False, True, True, False]
 
@@ -197,7 +194,7 @@ def test_writes_wait_only_for_the_snapshot_of_a_healthy_voter(is_learner: bool, 
     follower = SimpleNamespace(
         state=ProgressState.SNAPSHOT, recent_active=True, is_learner=is_learner, severity=severity
     )
-    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})))
+    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers_after())
 
     waits.began(2, 0.0)
 
@@ -207,7 +204,9 @@ def test_writes_wait_only_for_the_snapshot_of_a_healthy_voter(is_learner: bool, 
 @pytest.mark.parametrize(("commit_index", "helped"), [(5, 2), (50, 0)], ids=["was down", "was connected"])
 def test_writes_wait_only_for_the_snapshot_of_a_returning_voter(commit_index: int, helped: int) -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
-    waits = SnapshotWaits(SimpleNamespace(first_index=10, status=lambda: SimpleNamespace(followers={2: follower})))
+    waits = SnapshotWaits(
+        SimpleNamespace(first_index=10, status=lambda: SimpleNamespace(followers={2: follower})), peers_after()
+    )
 
     waits.reached(2, commit_index)
     waits.began(2, 0.0)
@@ -217,9 +216,11 @@ def test_writes_wait_only_for_the_snapshot_of_a_returning_voter(commit_index: in
 
 def test_writes_do_not_wait_for_a_snapshot_on_a_narrow_link() -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
-    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})))
+    waits = SnapshotWaits(
+        SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})),
+        peers_after(SnapshotSlow(2), now_s=1.0),
+    )
 
     waits.began(2, 0.0)
-    waits.found_slow(2, 1.0)
 
     assert (waits.waiting(1.1), waits.waiting(2.0)) == (0, 2)

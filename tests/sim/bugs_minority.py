@@ -10,6 +10,7 @@ from typing import Any
 from raftkv.node.health import leader_link, round_trips
 from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.leader_link import LeaderLink
+from raftkv.node.health.serving import Trouble
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.load import Load
 from raftkv.node.snapshots import SnapshotSender
@@ -35,12 +36,12 @@ def a_member_with_a_hanging_disk_keeps_its_clients(plant: Planter) -> None:
 
 @bug(0, tier=4, seed=15)
 def a_member_that_is_cut_off_keeps_its_watches(plant: Planter) -> None:
-    plant(Isolation, "tick", nothing)
+    plant(Isolation, "tick", lambda *_: Trouble())
 
 
 @bug(0, tier=4, seed=35)
 def a_long_election_timeout_hides_that_a_member_is_cut_off(plant: Planter) -> None:
-    plant(Isolation, "_measure_silence", nothing)
+    plant(Isolation, "_silence_s", lambda _: 0.0)
 
 
 @bug(0, tier=4, seed=354, is_rare=True)

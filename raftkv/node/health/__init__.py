@@ -1,8 +1,9 @@
 """Notices failures of this node and of its leader.
 
 - `health.py` and `watchdogs.py` decide whether this node is healthy enough to lead.
-- `serving.py` decides whether it should send its clients to other members.
-- `isolation.py` decides whether the others might continue without it.
+- `peer_table.py` has the facts about the peers, which the other modules read.
+- `serving.py` decides whether this node sends its clients to other members, because of a long wait (`waits.py`) or a
+  cut (`isolation.py`).
 - `leader_link.py` finds a leader whose link is much slower than the others.
 - `former_leaders.py` finds a replaced leader that cannot learn of its successor.
 - `round_trips.py` decides which links the time limits follow.

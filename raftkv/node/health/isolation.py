@@ -1,79 +1,67 @@
-"""Decides whether this member is *isolated*: it has lost contact, and the others might continue without it.
+"""Finds out for how long this member has been cut off, and whether it is *isolated*: the others might serve without it.
 
-The Raft core finds out that a node is cut off (`raftkv.raft.connectivity`), and its requests then fail. But a watch
-would only fall silent, and a client that waits for a lock there would block all clients behind it. An isolated member
-therefore stands aside (`serving`), which ends its streams. If so many processes have ended that the others cannot have
-a quorum, no member would be better, and the streams stay.
+A watch at an isolated member would only fall silent, and a client that waits for a lock there would block all clients
+behind it. Its streams must therefore end (`serving`). If so many processes have ended that the others cannot have a
+quorum, no member would be better, and the streams stay.
 
-The core counts in its own election timeouts. If those of a quorum are much shorter, silence alone decides.
+The Raft core detects a cut (`raftkv.raft.connectivity`), but counts in its own election timeouts. If those of a quorum
+are much shorter, silence alone decides.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftkv.node.health.serving import PATIENCE_S, WAIT_RATIO
+from raftkv.node.health.peer_table import PeerTable
+from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Trouble
+from raftkv.node.health.waits import PATIENCE_S, WAIT_RATIO
 from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum, is_half, quorum_value
-from raftkv.raft.types import NodeId
-from raftkv.transport.events import PeerCondition, PeerConnected, PeerDead, PeerEvent, PeerProgress
 
 
 class Isolation:
     """Watches the contact to the leader and to a quorum. `timeout_s` is the configured election timeout."""
 
-    def __init__(self, raft: Raft, *, timeout_s: float, has_tie_breaker: Callable[[], bool]) -> None:
+    def __init__(self, raft: Raft, peers: PeerTable, *, timeout_s: float, has_tie_breaker: Callable[[], bool]) -> None:
         self._raft = raft
+        self._peers = peers
+        self._timeout_s = timeout_s
         self._has_tie_breaker = has_tie_breaker
-        self._timeouts_s = {raft.node_id: timeout_s}
-        """The last report of each member. It stays when the connection is lost."""
         self._now_s = self._cut_off_s = 0.0
         self._needed_at = 0.0
         """When the others last had no quorum without this member. After their return, they need time to make contact."""
-        self._senders: set[NodeId] = set()
-        """The peers from which something has arrived since the last tick."""
-        self._received_at: dict[NodeId, float] = {}
-        self._dead: set[NodeId] = set()
 
-    def received(self, node: NodeId) -> None:
-        self._senders.add(node)
-
-    def handle(self, event: PeerEvent) -> None:
-        match event:
-            case PeerCondition(node):
-                self._timeouts_s[node] = event.wait_s
-                self.received(node)
-            case PeerProgress(node):
-                self.received(node)
-            case PeerConnected(node):
-                self._dead.discard(node)
-            case PeerDead(node):
-                self._dead.add(node)
-
-    def tick(self, passed_s: float) -> bool:
-        """Advance the time, and return whether this member is isolated."""
+    def tick(self, passed_s: float) -> Trouble:
         self._now_s += passed_s
         self._cut_off_s = self._cut_off_s + passed_s if self._raft.is_cut_off else 0.0
-        is_silent = self._timeouts_s[self._raft.node_id] > PATIENCE_S and self._measure_silence()
-        if (is_silent or self._cut_off_s) and not self._might_others_serve():
+        # The core needs more than an election timeout to detect a cut.
+        waited_s = max(self._cut_off_s and self._cut_off_s + min(self._timeout_s, PATIENCE_S), self._silence_s())
+        if not waited_s:
+            return Trouble()
+        if not self._might_others_serve():
             self._needed_at = self._now_s
-        return (is_silent or self._cut_off_s > PATIENCE_S) and self._now_s - self._needed_at > PATIENCE_S
+        if min(waited_s, self._now_s - self._needed_at) > PATIENCE_S:
+            return Trouble(ISOLATED, waited_s)
+        return Trouble(NO_QUORUM, waited_s) if self._cut_off_s else Trouble()
 
-    def _measure_silence(self) -> bool:
-        """Return whether the leader and a quorum have been silent for longer than a quorum would wait."""
-        raft, received_at = self._raft, self._received_at
-        received_at.update(dict.fromkeys(self._senders, self._now_s))
-        self._senders.clear()
+    def _silence_s(self) -> float:
+        """Return for how long the leader and a quorum have been silent; 0 unless a quorum would have stopped waiting."""
+        if self._timeout_s <= PATIENCE_S:
+            return 0.0
+        raft = self._raft
+        peers = [(node, self._peers[node]) for node in raft.membership.members]
+        received_at = {node: self._now_s - peer.silent_s for node, peer in peers if peer.silent_s is not None}
         quorum_at = quorum_value(raft.membership, received_at | {raft.node_id: self._now_s}, unknown=min) or 0.0
         silent_s = self._now_s - max(quorum_at, received_at.get(raft.leader, 0.0))
         if silent_s <= PATIENCE_S:
-            return False
-        usual_s = quorum_value(raft.membership, self._timeouts_s, unknown=max)
-        return usual_s is not None and WAIT_RATIO * usual_s < min(silent_s, self._timeouts_s[raft.node_id])
+            return 0.0
+        timeouts_s = {node: peer.wait_s for node, peer in peers if peer.wait_s is not None}
+        usual_s = quorum_value(raft.membership, timeouts_s | {raft.node_id: self._timeout_s}, unknown=max)
+        return silent_s if usual_s is not None and WAIT_RATIO * usual_s < min(silent_s, self._timeout_s) else 0.0
 
     def _might_others_serve(self) -> bool:
         raft, membership = self._raft, self._raft.membership
         if not membership.voters:  # This member is joining.
             return True
-        others = set(membership.members) - self._dead - {raft.node_id}
+        others = {node for node in membership.members if node != raft.node_id and not self._peers[node].is_dead}
         return has_quorum(membership, others) or (is_half(membership, others) and self._has_tie_breaker())

@@ -12,11 +12,11 @@ from bisect import bisect_right
 from operator import itemgetter
 from typing import Final
 
+from raftkv.node.health.peer_table import PeerTable
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.lag import LAG_MAX_S, Lag
 from raftkv.raft.progress import ProgressState
 from raftkv.raft.types import NodeId
-from raftkv.transport.events import PeerConnected, PeerEvent, PeerLoad, RoundTripMeasured
 
 STEP_S: Final = 0.1
 """Resolution of the times. A shorter wait to be applied counts as none, so that a healthy member reports nothing."""
@@ -29,16 +29,14 @@ class Lags:
 
     Attributes:
         applying_s: for how long committed entries wait to be applied on this node.
-        round_trips_s: the lasting round trip to each peer, which does not count as lag.
     """
 
-    def __init__(self, raft: Raft, now_s: float) -> None:
+    def __init__(self, raft: Raft, peers: PeerTable, now_s: float) -> None:
         self._raft = raft
         self._now_s = now_s
         self._commits = [(raft.commit_index, now_s)]
         self._term, self._index_before_term = raft.term, raft.commit_index
-        self._peers_applying_s: dict[NodeId, float] = {}
-        self.round_trips_s: dict[NodeId, float] = {}
+        self._peers = peers
         self.applying_s = 0.0
 
     def tick(self, now_s: float, *, backlog_s: float) -> None:
@@ -52,16 +50,6 @@ class Lags:
                 del commits[1 : SAMPLES_MAX // 2 : 2]
         waited_s = self._age_after(self._raft.applied_index)
         self.applying_s = round(max(waited_s, backlog_s), 1) if waited_s > STEP_S else 0.0
-
-    def handle(self, event: PeerEvent) -> None:
-        match event:
-            case PeerLoad(node):
-                self._peers_applying_s[node] = event.applying_s
-            case RoundTripMeasured(node):
-                self.round_trips_s[node] = event.lasting_s
-            case PeerConnected(node):
-                self._peers_applying_s.pop(node, None)
-                self.round_trips_s.pop(node, None)
 
     def measured(self) -> dict[NodeId, Lag]:
         """Return the lag of every member, including this node; nothing unless it is the leader."""
@@ -86,8 +74,8 @@ class Lags:
     def _total_s(self, node: NodeId, match_index: int) -> float:
         if not match_index:  # It has confirmed nothing since the election, but might have all earlier entries.
             match_index = self._index_before_term if self._term == self._raft.term else self._raft.commit_index
-        storing_s = max(0.0, self._age_after(match_index) - self.round_trips_s.get(node, 0.0))
-        return max(storing_s, self._peers_applying_s.get(node, 0.0))
+        storing_s = max(0.0, self._age_after(match_index) - self._peers[node].lasting_round_trip_s)
+        return max(storing_s, self._peers[node].applying_s)
 
     def _age_after(self, index: int) -> float:
         """Return for how long the entry after `index` has been committed, at least."""

@@ -15,6 +15,7 @@ import math
 from typing import Final
 
 from raftkv.node.health.health import Severity
+from raftkv.node.health.peer_table import PeerTable
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.types import NO_NODE, NodeId
 from raftkv.transport.events import PeerLoad
@@ -25,11 +26,11 @@ REPORT_EVERY_S: Final = 0.05
 
 
 class PeerLoads:
-    """Decides when this node reports its load, and keeps the strain of its peers."""
+    """Decides when this node reports its load, and compares its strain with that of its peers."""
 
-    def __init__(self, raft: Raft) -> None:
+    def __init__(self, raft: Raft, peers: PeerTable) -> None:
         self._raft = raft
-        self._strains: dict[NodeId, float] = {}
+        self._peers = peers
         self._sent = (0.0, 0.0, 0.0)
         self._sent_at = -math.inf
         self._is_due = False
@@ -45,15 +46,8 @@ class PeerLoads:
             return PeerLoad(self._raft.node_id, backlog_s, strain, member, applying_s)
         return None
 
-    def received(self, load: PeerLoad) -> None:
-        self._strains[load.node] = load.strain
-
-    def strain_of(self, node: NodeId) -> float:
-        return self._strains.get(node, 0.0)
-
-    def connected(self, node: NodeId) -> None:
-        """Begin again with a peer, because reports might have been lost in both directions."""
-        self._strains.pop(node, None)
+    def repeat(self) -> None:
+        """Report again, for a peer that has a new stream."""
         self._is_due = any(self._sent)
 
     def severity_for_raft(self, severity: Severity, strain: float) -> int:
@@ -62,7 +56,7 @@ class PeerLoads:
         if raft.role is not RoleName.LEADER or severity <= raft.severity or severity is Severity.FULL:
             return severity
         strains = [
-            self.strain_of(node)
+            self._peers[node].strain
             for node, follower in raft.status().followers.items()
             if follower.recent_active and not follower.is_learner
         ]

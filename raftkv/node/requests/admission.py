@@ -81,14 +81,14 @@ class Admission:
         """Record that a write has timed out."""
         self._has_expired = True
 
-    def tick(self, now_s: float, *, count: int, has_leader: bool) -> None:
+    def tick(self, now_s: float, *, count: int, is_electing: bool) -> None:
         """Advance the time. `count` commands are in progress. A wait for an election does not begin an overload."""
         if self._room and self._now_s - self._refused_at > OVERLOAD_S:
             self._room, self._counts, self._busy_since = 0, {}, None
         self._rate.per += now_s - self._now_s
         self._rate.fade(now_s)
         self._now_s = now_s
-        if not (self._room or self._begins(count if has_leader else 0)):
+        if not (self._room or self._begins(0 if is_electing else count)):
             return
         # The room never shrinks during an overload. On a slow network, less room would lower the rate, and so on.
         self._room = max(self._room, COMMANDS_MIN, int(self._rate.value * WAIT_S))

@@ -58,6 +58,12 @@ class Reads:
     def is_idle(self) -> bool:
         return not (self.waiting or self._asked or self.confirmed or self._running)
 
+    @property
+    def count(self) -> int:
+        """Number of reads in memory, including expired ones."""
+        groups = (self.waiting, self._running, *self._asked.values(), *(reads for _, reads in self.confirmed))
+        return sum(map(len, groups))
+
     def add(self, read: Read) -> None:
         self.waiting.append(read)
 

@@ -25,6 +25,7 @@ from raftkv.errors import (
     ResourceExhausted,
     Unavailable,
 )
+from raftkv.node.health.serving import Serving
 from raftkv.node.pacing import Pacer
 from raftkv.node.ports import ApplierPort
 from raftkv.node.requests.deadlines import Deadlines, Reply
@@ -37,6 +38,8 @@ from raftkv.raft.types import NO_NODE
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 
+HELD_READS_MAX = 5000
+"""An impaired member refuses further reads while it holds this many. `admission` bounds its writes."""
 CONTEXT_BITS = 40
 """The low bits of a ReadIndex context count the heartbeat rounds, and the high bits hold the node's incarnation. A late
 response from before a restart therefore matches no current read.
@@ -56,6 +59,7 @@ class Requests:
         self,
         raft: Raft,
         pacer: Pacer,
+        serving: Serving,
         *,
         incarnation: int,
         repropose_ticks: int,
@@ -79,11 +83,12 @@ class Requests:
         """Whether the Raft core has refused a request, which is then tried again at the next tick."""
         self._has_unproposed = False
         """Whether the Raft core refused to propose unfinished batches again, so that another attempt is needed."""
-        self._is_refusing = False
-        self._aside = ""
-        """The error text while this member stands aside."""
-        self._can_read = True
-        self.overdue_s = self._proposals.overdue_s
+        self._serving = serving
+        serving.subscribe(self._fail_if_refusing)
+        self.is_state_stuck = False
+        """Whether the state machine does not respond, so that a refusal includes local reads with a timeout."""
+        self._known_term = 0
+        """The term of the leader to which the requests were sent; 0 while there is none."""
         self._has_stopped = False
         self.proposals_failed = 0
 
@@ -115,7 +120,7 @@ class Requests:
         submission = Submission(commands, count, reply, caller, operations, connection)
         deadline[reply] = lambda: self._expire(submission)
         wake = self._wake_now if self.is_idle else self._wake
-        if self._has_stopped or self._is_refusing or self._aside:
+        if self._has_stopped or self._serving.refusal:
             reply.set_exception(self._refusal())
             return reply
         try:
@@ -141,8 +146,8 @@ class Requests:
         reply = Reply(respond, deadline)
         deadline[reply] = lambda: _time_out(reply)
         read = Read(job, reply, weight, is_short, is_local)
-        is_refused = not self._can_read and timeout_s < math.inf if is_local else self._is_refusing or self._aside
-        if self._has_stopped or is_refused:
+        is_held = self._serving.reason and (not is_local or (self.is_state_stuck and timeout_s < math.inf))
+        if self._has_stopped or (is_held and (self._serving.refusal or self._reads.count >= HELD_READS_MAX)):
             reply.set_exception(self._refusal())
         elif is_local:
             self._run_reads([read], is_local=True)
@@ -162,20 +167,15 @@ class Requests:
         """Whether no client waits for a response."""
         return self._proposals.is_idle and self._reads.is_idle
 
-    def refuse(self, is_refusing: bool) -> None:
-        """Refuse requests while the node is cut off, because another node might answer at once.
+    def overdue_s(self, passed_s: float) -> float:
+        """Advance the time, and return for how long the current leader has left the oldest write unanswered."""
+        if self._raft.leader == NO_NODE:
+            self._known_term = 0
+        return self._proposals.overdue_s(passed_s) if self._known_term == self._raft.term else 0.0
 
-        Waiting requests fail, too: proposed writes with the outcome UNKNOWN, and all others with NOT_APPLIED.
-        """
-        self._is_refusing = is_refusing
-        if is_refusing:
-            self._proposals.fail_all(NO_LEADER)
-            self._reads.fail_unconfirmed(NO_LEADER)
-
-    def stand_aside(self, message: str, *, can_read: bool) -> None:
-        """Like `refuse`, while `message` is not empty. Unless `can_read`, new local reads with a timeout fail, too."""
-        before, self._aside, self._can_read = self._aside, message, can_read or not message
-        if message and not before:
+    def _fail_if_refusing(self) -> None:
+        """Proposed writes fail with the outcome UNKNOWN, and all other requests with NOT_APPLIED."""
+        if message := self._serving.refusal:
             self._proposals.fail_all(message)
             self._reads.fail_linearizable(message)
 
@@ -191,7 +191,7 @@ class Requests:
             submission.future.set_exception(Unavailable(TIMED_OUT, outcome=outcome))
 
     def _refusal(self) -> Unavailable:
-        message = NO_LEADER if self._is_refusing else self._aside
+        message = self._serving.refusal or self._serving.advice or NO_LEADER
         return Unavailable(STOPPED if self._has_stopped else message, outcome=Outcome.NOT_APPLIED)
 
     # To the core ------------------------------------------------------------------------------------------------------
@@ -207,7 +207,8 @@ class Requests:
     def pace(self, now_s: float, *, members: int) -> None:
         """Decide how much is accepted and proposed until the next tick."""
         raft, pacer, queue = self._raft, self._pacer, self.queue
-        self.admission.tick(now_s, count=self._proposals.commands_count, has_leader=raft.leader != NO_NODE)
+        is_electing = raft.leader == NO_NODE and not raft.is_cut_off
+        self.admission.tick(now_s, count=self._proposals.commands_count, is_electing=is_electing)
         queue.tick(now_s, is_paced=pacer.slowed_by != NO_NODE or self.admission.is_busy)
         pacer.update(now_s, waiting_bytes=raft.unapplied_bytes, members=members, has_queued=bool(queue.standing_s))
 
@@ -248,6 +249,7 @@ class Requests:
 
     def leader_known(self) -> None:
         """There is a new leader, so immediately send all requests again that have no result yet."""
+        self._known_term = self._raft.term
         self._proposals.leader_known()
         self.retry_timer.reset()
         self.retry_unresolved()

@@ -52,9 +52,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "directory", _watch_directory(parts.directory)
     if parts.guard.held:
         yield "only-voter", _confirm_only_voter(parts)
-    yield "watches", services.watches.run()
     yield "progress", services.watches.notify_progress()
-    yield "leases", services.leases.run()
     yield "space", _space_alarm(parts).run()
     yield "versions", parts.versions.run()
     yield "voters", parts.voters.run()

@@ -57,7 +57,7 @@ limits its batches itself, so these only wait for their turn.
 """
 
 DATA_ACCESS = frozenset({Access.BY_KEYS, Access.BY_WATCH, Access.BACKUP})
-"""The methods with these rules return keys, or results that depend on them."""
+"""The methods with these rules return keys, or results that depend on them. A member with wrong data refuses them."""
 
 Serve = Callable[[Any, Context], Awaitable[Any]]
 """Implements a gRPC method with one request and one response. Returns the response or raises RequestError."""
@@ -108,7 +108,7 @@ class Services:
         self._serve = serve
         self._default_hold_s = hold_s
         self._patient = patient
-        self._is_data_wrong = False
+        self._serving = node.serving
         self.rpcs: dict[str, Rpc] = {}
         known = [method for service in methods().values() for method in service.values()]
         for method in (*known, *others):
@@ -140,12 +140,8 @@ class Services:
         assert ACCESS[path] is not Access.BY_KEYS, f"{path} has no user whose permissions can be checked"
         return await self._serve[path](request, Context(THE_NODE, timeout_s))
 
-    def withhold_data(self, is_wrong: bool) -> None:
-        """Refuse or allow the methods of `DATA_ACCESS`. Those that show and repair the damage always work."""
-        self._is_data_wrong = is_wrong
-
     def _check_data(self, access: Access) -> None:
-        if self._is_data_wrong and access in DATA_ACCESS:
+        if self._serving.is_data_wrong and access in DATA_ACCESS:
             raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED)
 
     def _admitting(self, counts: MethodCounts) -> Callable[[str], bool]:
@@ -228,7 +224,7 @@ class Services:
 
         def gather(raw: bytes, call: PendingCall) -> bool:
             size = len(raw)
-            if size > request_bytes_max or self._is_data_wrong or (caller := gate.find(call, access)) is None:
+            if size > request_bytes_max or self._serving.is_data_wrong or (caller := gate.find(call, access)) is None:
                 return False
             try:
                 if call.metadata:
@@ -302,7 +298,7 @@ class Services:
         return handle
 
     def _check_leader(self, call: Call | PendingCall) -> None:
-        if requires_leader(call) and not self._node.raft.leader:
+        if self._serving.is_leaderless and requires_leader(call):
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
 
 

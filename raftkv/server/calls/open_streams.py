@@ -1,21 +1,16 @@
-"""Limits the open streams of one service per connection, and ends them when there is no leader or the server stops."""
+"""Limits the open streams of one service per connection, and ends them when this member cannot serve or stops."""
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Generic, Protocol, TypeVar
 
-from raftkv.errors import NO_LEADER, STOPPED, Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.errors import STOPPED, Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.net.listeners.call import Call
-from raftkv.node import Node
 from raftkv.node.health.serving import Serving
 from raftkv.server.calls.dispatch import requires_leader
-
-LEADERLESS_TIMEOUTS = 3
-"""Streams that require a leader end after this number of election timeouts without a leader, as in etcd."""
 
 
 class OpenStream(Protocol):
@@ -32,33 +27,31 @@ class OpenStreams(Generic[S]):
     """The open streams of one gRPC service.
 
     Args:
-        has_leader: returns whether there is a leader.
         per_connection_max: maximum number of streams per client connection.
         too_many: error text if a connection has too many streams. `{count}` stands for the limit.
         outcome: outcome of unanswered requests when the server ends a stream.
-        serving: if given, there are no streams while this member stands aside.
+        serving: if given, it decides which streams this member refuses.
+        resuming_header: a header that only clients send which open such a stream again after UNAVAILABLE.
     """
 
     def __init__(
         self,
-        has_leader: Callable[[], bool],
         *,
         per_connection_max: int,
         too_many: str,
         outcome: Outcome,
         serving: Serving | None = None,
+        resuming_header: str = "",
     ) -> None:
         self._serving = serving
         if serving is not None:
-            serving.subscribe(self.end_all)
-        self._has_leader = has_leader
+            serving.subscribe(self._end_refused)
+        self._resuming_header = resuming_header
         self._per_connection_max = per_connection_max
         self._too_many = too_many
         self._outcome = outcome
-        self._streams: dict[S, bool] = {}
-        """Maps each open stream to whether its client requires a leader."""
+        self._streams: dict[S, Call] = {}
         self._counts: Counter[str] = Counter()
-        self._leaderless = 0
         self._is_stopping = False
 
     def __len__(self) -> int:
@@ -72,20 +65,17 @@ class OpenStreams(Generic[S]):
         """Register a stream, and remove the stream when its call ends.
 
         Raises:
-            Unavailable: the server stops or stands aside, or the client requires a leader and there is none.
+            Unavailable: the server stops, or cannot serve.
             ResourceExhausted: the connection has too many streams.
         """
-        connection, wants_leader = call.connection, requires_leader(call)
+        connection = call.connection
         if self._is_stopping:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
-        # Accept streams during a short election, because etcd's clients give up a watch after this error.
-        if wants_leader and self._leaderless >= LEADERLESS_TIMEOUTS and not self._has_leader():
-            raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
-        if self._serving is not None and self._serving.refusal:
-            raise Unavailable(self._serving.refusal, outcome=Outcome.NOT_APPLIED)
+        if refusal := self._refusal(call):
+            raise Unavailable(refusal, outcome=Outcome.NOT_APPLIED)
         if self._counts[connection] >= self._per_connection_max:
             raise ResourceExhausted(self._too_many.format(count=self._per_connection_max))
-        self._streams[stream] = wants_leader
+        self._streams[stream] = call
         self._counts[connection] += 1
         try:
             yield
@@ -95,20 +85,23 @@ class OpenStreams(Generic[S]):
             if not self._counts[connection]:
                 del self._counts[connection]
 
-    async def keep_looking_for_leader(self, node: Node, election_timeout_s: float) -> None:
-        """While there is no leader, end the streams that require one. Runs until the node stops.
+    def _resumes(self, call: Call) -> bool:
+        return any(name == self._resuming_header for name, _ in call.metadata)
 
-        Raises:
-            Unavailable: the node stops.
-        """
-        while True:
-            if node.raft.leader:
-                await node.leader_changed()
-            await asyncio.sleep(election_timeout_s)
-            self._leaderless = 0 if self._has_leader() else self._leaderless + 1
-            if self._leaderless >= LEADERLESS_TIMEOUTS:
-                for stream in [stream for stream, wants_leader in self._streams.items() if wants_leader]:
-                    stream.end(Unavailable(NO_LEADER, outcome=self._outcome))
+    def _refusal(self, call: Call) -> str:
+        if self._serving is None:
+            return ""
+        return self._serving.stream_refusal(requires_leader=requires_leader(call), resumes=self._resumes(call))
+
+    def _end_refused(self) -> None:
+        for stream, call in list(self._streams.items()):
+            if refusal := self._refusal(call):
+                stream.end(Unavailable(refusal, outcome=self._outcome))
+
+    def end_resuming(self, message: str) -> None:
+        for stream, call in list(self._streams.items()):
+            if self._resumes(call):
+                stream.end(Unavailable(message, outcome=self._outcome))
 
     def stop(self) -> None:
         """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""

@@ -95,8 +95,8 @@ class Probes:
             raise RequestError(f"ALARM {alarm}")
 
     async def _is_alive(self) -> None:
-        """A node that is applying a backlog is alive, although a read would wait. A restart would only set it back."""
-        if not self._node.pacer.is_catching_up:
+        """A node that applies a backlog or defragments is alive, although a read waits. A restart would set it back."""
+        if not (self._node.pacer.is_catching_up or self._node.serving.is_defragmenting):
             await self._serializable_read()
 
     async def _serializable_read(self) -> None:

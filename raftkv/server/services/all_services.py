@@ -57,6 +57,7 @@ class AllServices:
 
     def __init__(self, parts: Parts, opened: AsyncExitStack, untaken_bytes: Callable[[], int]) -> None:
         config, node, machine = parts.config, parts.node, parts.machine
+        self._serving = node.serving
         self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         gate = self.gate = gate_of(node, machine, config)
         opened.callback(gate.close)
@@ -86,7 +87,6 @@ class AllServices:
             limits,
             min_ttl_s=ttl_s,
             hold_s=hold_s,
-            election_timeout_s=config.election_timeout_ms / 1000,
             versions=parts.versions,
         )
         self.watches = WatchService(
@@ -99,7 +99,6 @@ class AllServices:
             who=gate.who,
             audit=gate.audit,
             progress_interval_s=config.watch_progress_notify_interval_s,
-            election_timeout_s=config.election_timeout_ms / 1000,
         )
         kv = KvService(node, limits, turns)
         range_streams = RangeStreamService(node, turns)
@@ -107,7 +106,7 @@ class AllServices:
         elections = ElectionService(queues)
         passwords = PasswordWork()
         opened.callback(passwords.close)
-        self.health = HealthService(node, look_s=config.heartbeat_interval_ms / 1000)
+        health = HealthService(node, look_s=config.heartbeat_interval_ms / 1000)
         cluster = ClusterService(node, parts.members)
         self.backups = BackupService(node, BackupReports(config.data_dir))
         services = (
@@ -120,7 +119,7 @@ class AllServices:
             SettingsService(node, parts.versions),
             TieBreakerService(node, parts.members, parts.tie_breaker, parts.versions, parts.transport),
             maintenance,
-            self.health,
+            health,
             AuthService(node, gate, passwords, parts.versions, token_ttl_s=config.auth_token_ttl_s),
             FlightService(node, config.name),
             self.backups,
@@ -142,7 +141,7 @@ class AllServices:
                 **cluster.grouped(),
                 **maintenance.grouped(),
             },
-            many={**range_streams.many(), **maintenance.many(), **elections.many(), **self.health.many()},
+            many={**range_streams.many(), **maintenance.many(), **elections.many(), **health.many()},
             patient=frozenset({paths.LOCK, paths.CAMPAIGN}),
             hold_s=hold_s,
             others=HEALTH_METHODS,
@@ -150,7 +149,7 @@ class AllServices:
 
     def withhold_data(self, is_wrong: bool) -> None:
         """While this member's data is wrong, send all clients that want keys, events or snapshots to other members."""
-        self.dispatch.withhold_data(is_wrong)
+        self._serving.is_data_wrong = is_wrong
         if is_wrong:
             self.watches.end_all(CORRUPT)
 

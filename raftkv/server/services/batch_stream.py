@@ -54,7 +54,6 @@ class BatchStreams:
     def __init__(self, carry_out: CarryOut) -> None:
         self._carry_out = carry_out
         self._streams: OpenStreams[_Stream] = OpenStreams(
-            lambda: True,  # Always report a leader, because batches can wait for the end of an election.
             per_connection_max=STREAMS_PER_CONNECTION_MAX,
             too_many=TOO_MANY_STREAMS,
             outcome=Outcome.NOT_APPLIED,

@@ -1,4 +1,4 @@
-"""gRPC's health checking service, which reports SERVING while this node knows a leader.
+"""gRPC's health checking service, which reports the state of `raftkv.node.health.serving`.
 
 Source: grpc's health-checking.md.
 """
@@ -31,9 +31,8 @@ class HealthService:
     """
 
     def __init__(self, node: Node, *, look_s: float) -> None:
-        self._node = node
+        self._serving = node.serving
         self._look_s = look_s
-        self._is_stopping = False
 
     def methods(self) -> dict[str, Serve]:
         return {CHECK_PATH: self.check}
@@ -49,7 +48,7 @@ class HealthService:
     async def watch(self, request: HealthCheckRequest, _context: Context) -> AsyncGenerator[HealthCheckResponse, None]:
         """Yield the current health status, and then every change of it."""
         told = None
-        while not self._is_stopping:
+        while not self._serving.is_stopping:
             status = HealthCheckResponse.SERVICE_UNKNOWN if request.service else self._status()
             if status != told:
                 told = status
@@ -57,10 +56,5 @@ class HealthService:
             await asyncio.sleep(self._look_s)
         yield HealthCheckResponse(status=HealthCheckResponse.NOT_SERVING)
 
-    def stop(self) -> None:
-        """Report NOT_SERVING and end all watches."""
-        self._is_stopping = True
-
     def _status(self) -> HealthCheckResponse.ServingStatus:
-        is_serving = self._node.raft.leader and not self._is_stopping
-        return HealthCheckResponse.SERVING if is_serving else HealthCheckResponse.NOT_SERVING
+        return HealthCheckResponse.SERVING if self._serving.is_serving else HealthCheckResponse.NOT_SERVING

@@ -3,7 +3,7 @@
 The renewals on a stream are answered in the order in which they arrive. From the second request on, the server reads
 and answers the requests of a stream in parallel. Renewals that arrive together are then processed together
 (`renewals`). As in etcd, a stream ends when its client stops sending requests. If the client requires a leader
-(`hasleader: true`), the stream also ends after three election timeouts without a leader.
+(`hasleader: true`), the stream also ends after some seconds without a leader.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Any
 
-from raftkv.errors import Code, Outcome, RequestError
+from raftkv.errors import TIMED_OUT, Code, Outcome, RequestError
+from raftkv.net.grpc_messages import GO_CLIENT_HEADER
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
@@ -102,20 +103,18 @@ class LeaseService:
         *,
         min_ttl_s: int,
         hold_s: float,
-        election_timeout_s: float,
         versions: ClusterVersion | None = None,
     ) -> None:
         self._versions = versions
         self._node = node
         self._limits = limits
         self._min_ttl_s = min_ttl_s
-        self._renewals = Renewals(node, hold_s=hold_s)
-        self._election_timeout_s = election_timeout_s
+        self._renewals = Renewals(node, hold_s=hold_s, on_late=lambda: self._streams.end_resuming(TIMED_OUT))
         self._streams: OpenStreams[_Stream] = OpenStreams(
-            lambda: bool(node.raft.leader),
             per_connection_max=STREAMS_PER_CONNECTION_MAX,
             too_many=TOO_MANY_STREAMS,
-            serving=node.load.serving,
+            serving=node.serving,
+            resuming_header=GO_CLIENT_HEADER,
             outcome=Outcome.UNKNOWN,
         )
 
@@ -225,14 +224,6 @@ class LeaseService:
         answers = {lease_id: self._renewals.renew(lease_id, context.caller) for lease_id in set(leases)}
         await asyncio.wait(answers.values())
         return [answers[lease_id].result() for lease_id in leases]
-
-    async def run(self) -> None:
-        """End the streams whose clients require a leader while there is none. This method runs until the node stops.
-
-        Raises:
-            Unavailable: the node stops.
-        """
-        await self._streams.keep_looking_for_leader(self._node, self._election_timeout_s)
 
     def stop(self) -> None:
         """End all streams, and accept no new ones."""

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
-from raftkv.errors import TIMED_OUT, Outcome, RequestError, Unavailable
+from raftkv.errors import RequestError
 from raftkv.node import Node
-from raftkv.node.health.serving import PATIENCE_S
+from raftkv.node.health.waits import PATIENCE_S
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
@@ -36,9 +36,11 @@ class Renewals:
 
     Args:
         hold_s: how long a renewal waits for a leader.
+        on_late: called repeatedly while a renewal waits that another member would answer much sooner.
     """
 
-    def __init__(self, node: Node, *, hold_s: float) -> None:
+    def __init__(self, node: Node, *, hold_s: float, on_late: Callable[[], None]) -> None:
+        self._on_late = on_late
         self._node = node
         self._hold_s = hold_s
         self._loop = asyncio.get_running_loop()
@@ -81,36 +83,32 @@ class Renewals:
         commands = [store_pb2.Command(lease_renew=renewal) for renewal in renewals]
         raw = store_pb2.BatchRequest(commands=commands).SerializeToString()
         try:
-            async with self._patience():
+            with self._patience():
                 answers = await self._node.submit(
                     raw, len(commands), caller=caller, timeout_s=self._hold_s, is_urgent=True
                 )
-        except TimeoutError:
-            return [Unavailable(TIMED_OUT, outcome=Outcome.UNKNOWN)] * len(leases)
         except RequestError as error:
             return [error] * len(leases)
         return serialized(self._node, answers)
 
-    @asynccontextmanager
-    async def _patience(self) -> AsyncIterator[None]:
-        """Raise TimeoutError if another member would answer much sooner. A renewal can wait behind large writes, for
-        which this member does not stand aside, and etcd's client leaves a stream only after an error.
+    @contextmanager
+    def _patience(self) -> Iterator[None]:
+        """Call `on_late` if the block takes too long. A renewal can wait behind large writes, which do not impair this
+        member, and etcd's client leaves a stream only after an error.
         """
         timer: asyncio.TimerHandle
         began = self._loop.time()
 
         def look(waited_s: float) -> None:
             nonlocal timer
-            patience_s = self._node.load.serving.patience_s
+            patience_s = self._node.load.waits.patience_s
             # A member that has had no leader since its start cannot know whether the others have one.
             if waited_s > patience_s or (not self._node.leader_changes and self._loop.time() - began > PATIENCE_S):
-                limit.reschedule(self._loop.time())
-            else:
-                timer = self._loop.call_later(LOOK_S, look, waited_s + LOOK_S if patience_s < math.inf else 0.0)
+                self._on_late()
+            timer = self._loop.call_later(LOOK_S, look, waited_s + LOOK_S if patience_s < math.inf else 0.0)
 
-        async with asyncio.timeout(None) as limit:
-            timer = self._loop.call_later(LOOK_S, look, LOOK_S)
-            try:
-                yield
-            finally:
-                timer.cancel()
+        timer = self._loop.call_later(LOOK_S, look, LOOK_S)
+        try:
+            yield
+        finally:
+            timer.cancel()

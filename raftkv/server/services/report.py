@@ -174,9 +174,9 @@ class ReportService:
                 yield report_pb2.Lag(member=member, seconds=lag.seconds)
 
     def _links(self) -> Iterator[report_pb2.Link]:
-        measured, pings_s = self._transport.measured(), self._node.load.lags.round_trips_s
+        measured, peers = self._transport.measured(), self._node.load.peer_table
         for member, trouble in sorted(self._troubles().items()):
-            link = report_pb2.Link(member=member, trouble=trouble or "", ping=pings_s.get(member))
+            link = report_pb2.Link(member=member, trouble=trouble or "", ping=peers[member].lasting_round_trip_s)
             if (found := measured.get(member)) is not None:
                 link.round_trip, link.heard = found.round_trip_s, found.heard_s
             yield link

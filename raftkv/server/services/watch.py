@@ -5,7 +5,7 @@ For each stream, one task processes the requests, and another task sends respons
 same event loop sends heartbeats.
 
 As in etcd, a client that stops sending still receives events. If the client requires a leader (`hasleader: true`), the
-stream ends after three election timeouts without a leader.
+stream ends after some seconds without a leader.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 
-from raftkv.errors import Code, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
+from raftkv.errors import CORRUPT, Code, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
+from raftkv.net.grpc_messages import RESUMES_HEADER
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
@@ -42,6 +43,8 @@ RESPONSES_PER_TURN = 10
 CHECKS_PER_TURN = 1000
 """Maximum number of watches that are checked in one iteration of the event loop after permissions have changed."""
 CATCH_UP_S = 5.0
+LAST_RESPONSES_S = 0.1
+"""How long a client that does not read can delay the end of its stream."""
 REQUESTS_WAITING_MAX = 256
 """While this many requests on a stream wait to be processed, the server reads no more from it."""
 
@@ -105,12 +108,10 @@ class WatchService:
         who: Callable[[Call], Caller],
         audit: AuditLog | None = None,
         progress_interval_s: float,
-        election_timeout_s: float,
     ) -> None:
         self._node = node
         self._limits = limits
         self._progress_interval_s = progress_interval_s
-        self._election_timeout_s = election_timeout_s
         self._hub = Hub(limits, lambda revision: header(node, revision))
         self._users = users
         self._who = who
@@ -118,10 +119,10 @@ class WatchService:
         self._feed = WatchFeed(node, self._hub, limits, on_work=self._work_now, on_users=self._judge_again)
         self._budget = Budget(limits.outboxes_bytes)
         self._streams: OpenStreams[_Stream] = OpenStreams(
-            lambda: bool(node.raft.leader),
             per_connection_max=limits.watches_per_connection,
             too_many=TOO_MANY_STREAMS,
-            serving=node.load.serving,
+            serving=node.serving,
+            resuming_header=RESUMES_HEADER,
             outcome=Outcome.NOT_APPLIED,
         )
         self._outboxes: dict[Outbox, None] = {}
@@ -138,6 +139,7 @@ class WatchService:
             reading = asyncio.create_task(self._read(stream, requests), name="raftkv-watch-reader")
             try:
                 await self._write(stream, call)
+                await self._prepare_resume(stream, call)
             finally:
                 self._close(stream)
                 reading.cancel()
@@ -166,14 +168,6 @@ class WatchService:
     def pending_event_count(self) -> int:
         """Events that wait to be sent, on all streams."""
         return sum(outbox.event_count for outbox in self._outboxes)
-
-    async def run(self) -> None:
-        """End the streams whose clients require a leader while there is none. Runs until the node stops.
-
-        Raises:
-            Unavailable: the node stops.
-        """
-        await self._streams.keep_looking_for_leader(self._node, self._election_timeout_s)
 
     async def notify_progress(self) -> None:
         """Regularly send progress notifications. Never returns."""
@@ -300,6 +294,15 @@ class WatchService:
             if written % RESPONSES_PER_TURN == 0:
                 self._wake_later(stream)
                 await stream.news()
+
+    async def _prepare_resume(self, stream: _Stream, call: Call) -> None:
+        """Before a client is sent to another member, tell it how far its watches have come."""
+        is_sent_away = isinstance(stream.error, Unavailable) and stream.error.message != CORRUPT
+        if is_sent_away and not self._checks and self._hub.notify_unresumable(stream.outbox):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LAST_RESPONSES_S):
+                    while (response := stream.outbox.take()) is not None:
+                        await call.write(response)
 
     # Work -------------------------------------------------------------------------------------------------------------
 

@@ -92,8 +92,11 @@ class Delivery:
         """After all events of a revision were collected, add each watcher's events to the queue of its stream."""
         for watcher, events in self._wanted.items():
             is_there = watcher.group is group and watcher.next_revision <= revision
-            if is_there and watcher.wants_events and not watcher.outbox.offer(watcher, events, header_revision):
-                self._park(watcher, revision)
+            if is_there and watcher.wants_events:
+                if watcher.outbox.offer(watcher, events, header_revision):
+                    watcher.resume_revision = revision
+                else:
+                    self._park(watcher, revision)
             yield 1
         for watcher in self._lacking:
             if watcher.group is group:

@@ -81,6 +81,7 @@ class Hub:
         """The compact revision, while the progress responses that follow a compaction are still due; else 0. They are
         sent when `frontier` reaches this revision.
         """
+        self._compact_revision = NEVER_COMPACTED
         self._count_by_client: Counter[str] = Counter()
         self.watch_count = 0
 
@@ -122,7 +123,7 @@ class Hub:
         self._count_by_client[outbox.client] += watcher.count
         self.watch_count += 1
         self.wants_previous |= watcher.previous
-        watcher.next_revision = start
+        watcher.next_revision, watcher.resume_revision = start, request.start_revision or revision
         if start == compact_revision:
             watcher.tolerated_revision = start
         if start > revision + 1:
@@ -193,8 +194,18 @@ class Hub:
         Each live watch that has requested progress responses gets one. Otherwise, the last revision that an idle client
         has received might be compacted, and the client could not resume its watch at another server.
         """
-        self._compaction_due = revision
+        self._compaction_due = self._compact_revision = revision
         self._tell_compaction()
+
+    def notify_unresumable(self, outbox: Outbox) -> bool:
+        """Send a progress response to each watch of a stream that has missed nothing, but would resume at a compacted
+        revision. The others get none, because a program might not expect it. Returns whether there was such a watch.
+        """
+        revision = min(self._compact_revision, self.frontier)
+        found = [one for one in outbox.watchers.values() if one.group is self._live and one.resume_revision < revision]
+        for watcher in found:
+            outbox.notify(watcher, self.frontier)
+        return bool(found)
 
     def _tell_compaction(self) -> None:
         if self._compaction_due and self.frontier >= self._compaction_due:

@@ -140,7 +140,7 @@ class Outbox:
     def notify(self, watcher: Watcher, revision: int) -> None:
         """Queue a progress notification for one watch."""
         self.put(responses.progress(self._header(revision), watcher.watch_id))
-        watcher.notification = self._answers
+        watcher.notification, watcher.resume_revision = self._answers, revision
 
     def holds_notification(self, watcher: Watcher) -> bool:
         """Return whether a progress notification for this watch still waits to be sent."""

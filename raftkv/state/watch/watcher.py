@@ -61,6 +61,7 @@ class Watcher:
         range_end: the `range_end` of the client's request.
         next_revision: first revision of which the watch might need changes, as long as the watcher is in no group. A
             group has a position of its own.
+        resume_revision: the last revision that the client was sent, from which it would resume at another server.
         tolerated_revision: the compact revision, if the client has asked to start there; else 0. This watch may start
             at the compact revision even if release 0.1 has removed the deletions at this revision.
         has_progress: whether the watch got a response since the last progress notification.
@@ -83,6 +84,7 @@ class Watcher:
         "progress",
         "puts",
         "range_end",
+        "resume_revision",
         "tolerated_revision",
         "watch_id",
     )
@@ -101,6 +103,7 @@ class Watcher:
         self.has_progress = False
         self.notification = 0
         self.next_revision = 0
+        self.resume_revision = 0
         self.tolerated_revision = 0
         self.group: WatcherGroup | None = None
 

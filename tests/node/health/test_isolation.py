@@ -5,7 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.node.health.isolation import Isolation
+from raftkv.node.health.serving import ISOLATED
 from raftkv.transport.events import PeerCondition, PeerConnected, PeerDead
+from tests.node.support import peers_after
 from tests.raft.cluster import voters
 
 
@@ -13,19 +15,19 @@ def member(*timeouts_s, has_tie_breaker=False, **state):
     """Node 1, in a cluster whose voters have these election timeouts."""
     nodes = range(1, len(timeouts_s) + 1)
     usual = {"node_id": 1, "leader": 0, "is_cut_off": False, "membership": voters(*nodes)}
+    peers = peers_after(*(PeerCondition(node, 1, 10, timeouts_s[node - 1]) for node in nodes[1:]))
     isolation = Isolation(
-        SimpleNamespace(**usual | state), timeout_s=timeouts_s[0], has_tie_breaker=lambda: has_tie_breaker
+        SimpleNamespace(**usual | state), peers, timeout_s=timeouts_s[0], has_tie_breaker=lambda: has_tie_breaker
     )
-    for node in nodes[1:]:
-        isolation.handle(PeerCondition(node, 1, 10, timeouts_s[node - 1]))
-    return isolation
+    return SimpleNamespace(tick=isolation.tick, peers=peers)
 
 
 def run(isolation, seconds, senders=()):
     for _ in range(round(10 * seconds)):
         for node in senders:
-            isolation.received(node)
-        is_isolated = isolation.tick(0.1)
+            isolation.peers.received(node)
+        isolation.peers.tick(0.1)
+        is_isolated = isolation.tick(0.1).reason == ISOLATED
     return is_isolated
 
 
@@ -38,9 +40,9 @@ def test_a_short_cut_does_not_isolate_a_member():
 def test_a_member_is_not_isolated_while_too_many_others_are_dead_or_have_just_returned():
     isolation = member(0.3, 0.3, 0.3, is_cut_off=True)
 
-    isolation.handle(PeerDead(2, "connection refused"))
+    isolation.peers.handle(PeerDead(2, "connection refused"), 0)
     assert not run(isolation, 60)
-    isolation.handle(PeerConnected(2))
+    isolation.peers.handle(PeerConnected(2), 0)
     assert [run(isolation, 0.6), run(isolation, 0.6)] == [False, True]
 
 

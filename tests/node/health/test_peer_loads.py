@@ -9,7 +9,7 @@ import pytest
 from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
 from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.transport.events import PeerLoad
-from tests.node.support import STILL, cluster, new_raft
+from tests.node.support import STILL, cluster, new_raft, peers_after
 
 
 @pytest.mark.parametrize(
@@ -29,14 +29,14 @@ async def test_the_severity_of_a_leader_depends_on_the_strain_of_its_followers(
     async with cluster(tmp_path, config=STILL) as members:
         loads = members[1].node.load.peer_loads
         for node, strain in enumerate(followers, 2):
-            loads.received(PeerLoad(node, 0.0, strain))
+            members[1].node.load.handle(PeerLoad(node, 0.0, strain))
 
         assert loads.severity_for_raft(severity, own) == expected
         assert members[2].node.load.peer_loads.severity_for_raft(severity, own) == severity
 
 
 def test_a_load_is_sent_only_while_the_node_is_busy_and_once_afterwards() -> None:
-    loads, sent = PeerLoads(new_raft()), []
+    loads, sent = PeerLoads(new_raft(), peers_after()), []
 
     for now_s, backlog_s, strain in ((1, 0, 0.2), (2, 0.5, 0), (2.01, 0.6, 0), (3, 0.5, 0), (4, 0, 0), (5, 0, 0)):
         if report := loads.report(now_s, backlog_s=backlog_s, strain=strain):

@@ -1,116 +1,60 @@
-"""A follower refuses requests if it waits much longer than its leader."""
-
-from types import SimpleNamespace
+"""A member refuses late, and ends a stream early only if its client resumes it."""
 
 import pytest
 
-from raftkv.node.health.health import HealthSample
-from raftkv.node.health.serving import START_S, UNANSWERED_KEPT_S, Serving
-from raftkv.raft.types import Membership
-from raftkv.transport.events import PeerCondition
+from raftkv.errors import NO_LEADER
+from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Serving, Trouble
 
-THREE = Membership(frozenset({1, 2, 3}))
-CAUSES = {
-    "disk": {"log_write_s": 1.5},
-    "processor": {"starved_s": 1.5},
-    "behind": {"done_index": 9},
-    "do not reach": {"unanswered_s": 1.5},
-}
+DISK = "its disk does not respond"
 
 
-def member(*, leader=2, report=True, leader_wait_s=0.0, timeout_s=0.3):
-    serving = Serving(
-        SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9, membership=THREE),
-        timeout_s=timeout_s,
-    )
-    serving.connected(2)
-    if report:
-        serving.received(PeerCondition(2, 1, 10, leader_wait_s))
+def after(seconds, reason, *, timeout_s=0.3):
+    serving = Serving(timeout_s=timeout_s)
+    serving.tick(0.0, Trouble(), has_leader=True)
+    serving.tick(seconds, Trouble(reason, seconds), has_leader=reason == DISK)
     return serving
 
 
-def run(serving, seconds, *, done_index=10, unanswered_s=0.0, round_trip_s=0.0, **signs):
-    for _ in range(round(10 * seconds)):
-        serving.tick(
-            0.1, HealthSample(**signs), done_index=done_index, unanswered_s=unanswered_s, round_trip_s=round_trip_s
-        )
-    return serving.reason
+@pytest.mark.parametrize("reason", ["", DISK, ISOLATED, NO_QUORUM])
+def test_a_short_stall_ends_only_streams_that_resume_at_a_better_member(reason):
+    serving = after(3.5, reason)
+
+    assert serving.is_serving
+    assert not serving.stream_refusal(requires_leader=True, resumes=False)
+    is_moved = "use another member" in serving.stream_refusal(requires_leader=True, resumes=True)
+    assert is_moved == (reason in (DISK, ISOLATED))
 
 
-@pytest.mark.parametrize("cause", CAUSES)
-def test_a_follower_stands_aside_while_its_fault_lasts(cause):
-    serving, refusals = member(), []
-    serving.subscribe(refusals.append)
-    run(serving, 0.1)
+@pytest.mark.parametrize(("reason", "text"), [(DISK, DISK), (ISOLATED, NO_LEADER), (NO_QUORUM, NO_LEADER)])
+def test_a_lasting_fault_refuses_requests_and_streams(reason, text):
+    serving = after(4, reason)
 
-    assert cause in run(serving, 1.5, **CAUSES[cause])
-    assert refusals == [serving.refusal]
-    assert not run(serving, UNANSWERED_KEPT_S + 0.1)
-
-
-@pytest.mark.parametrize("cause", CAUSES)
-@pytest.mark.parametrize("others", [{"leader_wait_s": 0.6}, {"report": False}, {"leader": 0}, {"leader": 1}], ids=str)
-def test_a_member_does_not_stand_aside_unless_its_leader_does_much_better(cause, others):
-    serving = member(**others)
-    run(serving, 0.1)
-
-    assert not run(serving, 1.5, **CAUSES[cause])
+    assert not serving.is_serving
+    assert text in serving.refusal
+    assert text in serving.stream_refusal(requires_leader=True, resumes=False)
+    assert bool(serving.stream_refusal(requires_leader=False, resumes=False)) == (reason != NO_QUORUM)
 
 
-def test_a_leader_reports_how_long_it_waits_for_its_quorum():
-    serving = member(leader=1)
+def test_a_refusal_lasts_until_its_cause_has_ended():
+    serving, states = after(4, DISK), []
 
-    run(serving, 2.1, done_index=9)
-    run(serving, 1)
+    for trouble in (Trouble(DISK, 0.6), Trouble(), Trouble(DISK, 2)):
+        serving.tick(0.1, trouble, has_leader=True)
+        states.append(serving.is_serving)
 
-    assert serving.reported_wait_s == pytest.approx(2)
-
-
-def test_a_distant_follower_serves_its_clients():
-    assert not run(member(), 10, unanswered_s=1.8, round_trip_s=1.8)
+    assert states == [False, True, True]
 
 
-def test_requests_wait_for_a_member_that_has_just_started():
-    serving = member()
+@pytest.mark.parametrize(("timeout_s", "text"), [(0.3, NO_LEADER), (2, "")])
+def test_a_long_election_fails_only_calls_that_require_a_leader(timeout_s, text):
+    serving = after(5, "", timeout_s=timeout_s)
 
-    assert not run(serving, START_S - 0.5, done_index=0)
-    assert "behind" in run(serving, 1, done_index=0)
-
-
-@pytest.mark.parametrize("timeouts_s", [(10, 0.3, 0.3), (0.3, 10, 0.3), (10, 10, 0.3), (0.3, 10, 10)], ids=str)
-def test_only_the_election_timeout_of_a_quorum_extends_the_patience(timeouts_s):
-    leader = member(leader=1, timeout_s=timeouts_s[0])
-    for node in (2, 3):
-        leader.received(PeerCondition(node, 1, 10, member(timeout_s=timeouts_s[node - 1]).reported_wait_s))
-    follower = member(leader_wait_s=leader.reported_wait_s, timeout_s=timeouts_s[1])
-
-    assert bool(run(follower, 0.1, log_write_s=20)) == (timeouts_s.count(10) == 1)
+    assert (serving.refusal, serving.stream_refusal(requires_leader=True, resumes=False)) == ("", text)
 
 
-def test_a_follower_stands_aside_even_if_the_report_of_a_new_leader_is_stuck():
-    serving = member()
-    serving.received(PeerCondition(2, 0, 10, 0.3))
+def test_a_member_does_not_serve_before_its_first_leader_or_with_wrong_data():
+    serving = after(0, "")
+    serving.is_data_wrong = True
 
-    assert run(serving, 0.1, unanswered_s=1.5)
-
-
-@pytest.mark.parametrize("cause", ["disk", "processor"])
-def test_distance_does_not_excuse_a_fault_of_the_host(cause):
-    assert cause in run(member(), 0.1, round_trip_s=1.8, **CAUSES[cause])
-
-
-@pytest.mark.parametrize("leader", [1, 2])
-def test_a_starved_member_without_connections_stands_aside_in_any_role(leader):
-    serving = member(leader=leader)
-    run(serving, 0.1)
-    serving.peer_lost(2)
-
-    assert not run(serving, 2, unanswered_s=2)
-    assert "processor" in run(serving, 0.1, starved_s=1.5)
-
-
-def test_requests_wait_while_a_cluster_starts_on_busy_hosts():
-    serving = member(leader=0)
-    serving.peer_lost(2)
-
-    assert not run(serving, 2 * START_S, starved_s=5)
+    assert not serving.is_serving
+    assert not Serving(timeout_s=0.3).is_serving

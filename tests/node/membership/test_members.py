@@ -320,6 +320,7 @@ async def test_a_change_interrupted_by_a_stop_has_an_unknown_outcome(
         assert raised.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.long
 async def test_a_membership_change_without_a_quorum_reports_that_there_is_no_leader(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         bench = await ready(members)

@@ -22,7 +22,7 @@ class Model:
     def run(self, seconds: float, *, offered: float, has_leader: bool = True) -> None:
         for _ in range(round(100 * seconds)):
             self.now_s += 0.01
-            self.admission.tick(self.now_s, count=self.counts.total(), has_leader=has_leader)
+            self.admission.tick(self.now_s, count=self.counts.total(), is_electing=not has_leader)
             self.counts["flood"] += sum(self.admission.admit("flood") for _ in range(int(offered / 100)))
             ended = min(self.counts["flood"], RATE // 100) if has_leader else 0
             self.counts["flood"] -= ended
@@ -68,11 +68,11 @@ def test_a_burst_is_accepted() -> None:
 def test_a_stall_with_few_writes_is_an_overload_only_if_one_times_out() -> None:
     admission = Admission(dict)
     for now_s in range(10):
-        admission.tick(now_s, count=BURST_COMMANDS, has_leader=True)
+        admission.tick(now_s, count=BURST_COMMANDS, is_electing=False)
     assert not admission.is_overloaded
 
     admission.expired()
-    admission.tick(10, count=BURST_COMMANDS, has_leader=True)
+    admission.tick(10, count=BURST_COMMANDS, is_electing=False)
 
     assert admission.is_overloaded
 

@@ -50,7 +50,7 @@ async def write(this: Member, call: str) -> Any:
     limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, alarms=lambda: this.machine.records.alarms)
     put = rpc_pb2.PutRequest(key=b"key")
     if call == "lease":
-        lease = LeaseService(this.node, limits, min_ttl_s=1, hold_s=TIMEOUT_S, election_timeout_s=1.0)
+        lease = LeaseService(this.node, limits, min_ttl_s=1, hold_s=TIMEOUT_S)
         return await lease.grant(rpc_pb2.LeaseGrantRequest(TTL=60), CONTEXT)
     if call == "batch":
         store = StoreService(this.node, limits, LongReadLimit())

@@ -7,7 +7,7 @@ import gc
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from types import MappingProxyType
+from types import MappingProxyType, SimpleNamespace
 from typing import Any
 
 import grpc
@@ -17,6 +17,7 @@ from raftkv.errors import ResourceExhausted
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import ErrorCode, frames, hpack
 from raftkv.net.listeners.listener import Listener
+from raftkv.node.health.serving import Serving
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls import dispatch
 from raftkv.server.calls.dispatch import Services
@@ -51,7 +52,7 @@ async def refuses(_request: Any, _context: Any) -> AsyncGenerator[rpc_pb2.Snapsh
 @asynccontextmanager
 async def port_of(serve: Any, unary: Mapping[str, Any] = MappingProxyType({})) -> AsyncIterator[int]:
     """The port of a server, without a node, that serves this method."""
-    node: Any = None
+    node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     rpcs = Services(node, unary, gate=nobody_signs_in(node), many={PATH: serve}, hold_s=1.0).rpcs
     port = free_port()
     listener = Listener([f"http://127.0.0.1:{port}"], flag="--test", rpcs=rpcs, message_bytes_max=1 << 20)

@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 from raftkv.errors import Code, DataLoss, ListenError, Outcome, RequestError, Unavailable
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
+from raftkv.node.health.serving import Serving
 from raftkv.pb import election_pb2, lock_pb2, rpc_pb2
 from raftkv.pb.services import methods
 from raftkv.server.calls.dispatch import Services
@@ -81,7 +83,7 @@ async def test_a_streamed_json_response_has_one_line_per_message() -> None:
         for remaining in (1, 0):
             yield rpc_pb2.SnapshotResponse(remaining_bytes=remaining, blob=b"ab")
 
-    node: Any = None
+    node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     async with listener_to(
         Services(node, {}, gate=nobody_signs_in(node), many={SNAPSHOT: snapshot}, hold_s=1.0).rpcs
     ) as (_, port):

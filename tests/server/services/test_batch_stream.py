@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -15,6 +16,7 @@ import pytest
 
 from raftkv.errors import STOPPED, InvalidArgument, Outcome, RequestError, Unavailable
 from raftkv.net.listeners.listener import Listener
+from raftkv.node.health.serving import Serving
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls import dispatch
 from raftkv.server.calls.context import Context
@@ -99,7 +101,7 @@ class Client:
 @asynccontextmanager
 async def serving(work: Work, address: str = "") -> AsyncIterator[tuple[Listener, BatchStreams, grpc.aio.Channel]]:
     """A server for batches without a node, and a channel to it."""
-    node: Any = None
+    node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     batches = BatchStreams(work)
     rpcs = Services(node, {}, gate=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, hold_s=HOLD_S).rpcs
     address = address or f"127.0.0.1:{free_port()}"

@@ -210,8 +210,8 @@ def test_a_malformed_renewal_ends_its_stream(node: Api) -> None:
     assert not isinstance(node.get(b"-"), Failed)
 
 
+@pytest.mark.long
 def test_a_renewal_that_requires_a_leader_fails_without_one(servers: Servers) -> None:
-    """At once, or when there has been no leader for long enough."""
     api = Api(servers.alone_of_three("--election-timeout", "250").ready().endpoint)
 
     with keeping_alive(api, HAS_LEADER) as stream:
@@ -252,7 +252,7 @@ async def test_responses_to_a_client_that_never_reads_its_renewals_are_limited(t
 async def test_simultaneous_renewals_of_a_lease_share_log_entries(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
         await only.leads()
-        renewals = Renewals(only.node, hold_s=10.0)
+        renewals = Renewals(only.node, hold_s=10.0, on_late=lambda: None)
         before = only.node.raft.commit_index
 
         answers = [await answer for answer in [renewals.renew(7, NOBODY) for _ in range(300)]]
@@ -278,7 +278,7 @@ def test_a_call_with_a_single_renewal_is_answered(servers: Servers) -> None:
 
 def lease_service(node: Node) -> LeaseService:
     limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
-    return LeaseService(node, limits, min_ttl_s=1, hold_s=10.0, election_timeout_s=1.0)
+    return LeaseService(node, limits, min_ttl_s=1, hold_s=10.0)
 
 
 class Caller:

@@ -10,9 +10,11 @@ from contextlib import closing, suppress
 from typing import Any
 
 from raftkv.errors import PeerError, RequestError
+from raftkv.net.grpc_messages import GO_CLIENT_HEADER
+from raftkv.net.grpc_status import request_headers
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import method_at
-from raftkv.transport.dialing import dial
+from raftkv.transport.dialing import DIAL_WAIT_S, _connect, _Dialed, dial
 from raftkv.transport.peer_calls import call_method
 from raftkv.transport.peer_stream import PeerStream
 from tests.sim.checkers import Violation
@@ -27,7 +29,7 @@ FAILOVER_S = 1.0
 """Further time after the leader's process has ended or stopped."""
 HANDOVER_S = 3.0
 """Further time after any other fault of the leader has begun, because the members must measure it first."""
-LEAVE_S = 4.0
+LEAVE_S = 6.0
 """Time in which a member that is cut off must end its watches."""
 LEASE_TTL_S = 6
 RETRY_S = 0.1
@@ -35,6 +37,17 @@ RECONNECT_S = 0.5
 """etcd's client waits for this time before it opens another stream for renewals."""
 PING_S = 1.0
 WRITE_EVERY_S = 0.25
+
+
+async def dial_as_go_client(host: Host, path: str, *metadata: tuple[str, str]) -> PeerStream:
+    dialed = _Dialed(
+        request_headers(host.address, path, is_secure=False, metadata=((GO_CLIENT_HEADER, "3.5"), *metadata))
+    )
+    try:
+        await _connect(dialed, host.address, 2379, None, DIAL_WAIT_S)
+    except OSError as error:
+        raise PeerError(str(error)) from None
+    return dialed.stream
 
 
 class Clients:
@@ -185,7 +198,7 @@ class Clients:
 
     async def _renew_at(self, host: Host, lease_id: int, limit: asyncio.Timeout) -> None:
         try:
-            with closing(await dial(f"{host.address}:2379", paths.LEASE_KEEP_ALIVE)) as stream:
+            with closing(await dial_as_go_client(host, paths.LEASE_KEEP_ALIVE)) as stream:
                 while True:
                     stream.send(rpc_pb2.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
                     if rpc_pb2.LeaseKeepAliveResponse.FromString(await self._response(host, stream)).TTL <= 0:

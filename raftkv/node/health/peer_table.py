@@ -1,0 +1,102 @@
+"""The facts about each peer. Only this table records the transport's events, and decides what a new stream clears."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.raft.types import NodeId
+from raftkv.transport.events import (
+    PeerCondition,
+    PeerConnected,
+    PeerDead,
+    PeerEvent,
+    PeerLoad,
+    PeerLost,
+    PeerProgress,
+    RoundTripMeasured,
+    SnapshotSlow,
+)
+
+LOSSES_KEPT: Final = 3
+
+
+@dataclass(slots=True)
+class Peer:
+    """One peer. Times are those of the event loop.
+
+    Attributes:
+        is_dead: whether its process is known to have ended.
+        silent_s: time since something arrived from it, without the stalls of this process; None before the first time.
+        condition: its last report on the current stream.
+        wait_s: the wait in its last report on any stream (`waits`).
+        strain: see `peer_loads`.
+        applying_s: see `lags`.
+        round_trip_s, lasting_round_trip_s: see `RoundTripMeasured`.
+        slow_snapshot_at: when it was last found to take a snapshot slowly.
+        lost_at: when its last streams ended, oldest first.
+    """
+
+    is_connected: bool = False
+    is_dead: bool = False
+    silent_s: float | None = None
+    condition: PeerCondition | None = None
+    wait_s: float | None = None
+    strain: float = 0.0
+    applying_s: float = 0.0
+    round_trip_s: float = 0.0
+    lasting_round_trip_s: float = 0.0
+    slow_snapshot_at: float = -math.inf
+    lost_at: tuple[float, ...] = (-math.inf,) * LOSSES_KEPT
+
+
+class PeerTable:
+    """The peers by ID. An unknown peer has the defaults of `Peer`."""
+
+    def __init__(self) -> None:
+        self._peers: defaultdict[NodeId, Peer] = defaultdict(Peer)
+
+    def __getitem__(self, node: NodeId) -> Peer:
+        return self._peers[node]
+
+    def connected(self) -> dict[NodeId, Peer]:
+        return {node: peer for node, peer in self._peers.items() if peer.is_connected}
+
+    def conditions(self) -> list[PeerCondition]:
+        return [peer.condition for peer in self._peers.values() if peer.condition is not None]
+
+    def round_trips_s(self) -> dict[NodeId, float]:
+        return {node: peer.round_trip_s for node, peer in self._peers.items() if peer.is_connected}
+
+    def tick(self, passed_s: float) -> None:
+        for peer in self._peers.values():
+            if peer.silent_s is not None:
+                peer.silent_s += passed_s
+
+    def received(self, node: NodeId) -> None:
+        self._peers[node].silent_s = 0.0
+
+    def handle(self, event: PeerEvent, now_s: float) -> None:
+        peer = self._peers[event.node]
+        match event:
+            case PeerConnected(node):
+                self._peers[node] = Peer(
+                    is_connected=True, silent_s=peer.silent_s, wait_s=peer.wait_s, lost_at=peer.lost_at
+                )
+            case PeerLost():
+                peer.is_connected, peer.condition, peer.round_trip_s = False, None, 0.0
+                peer.lost_at = (*peer.lost_at[1:], now_s)
+            case PeerDead():
+                peer.is_dead = True
+            case PeerProgress():
+                peer.silent_s = 0.0
+            case PeerCondition():
+                peer.condition, peer.wait_s, peer.silent_s = event, event.wait_s, 0.0
+            case PeerLoad():
+                peer.strain, peer.applying_s = event.strain, event.applying_s
+            case RoundTripMeasured():
+                peer.round_trip_s, peer.lasting_round_trip_s = event.round_trip_s, event.lasting_s
+            case SnapshotSlow():
+                peer.slow_snapshot_at = now_s

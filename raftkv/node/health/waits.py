@@ -1,0 +1,152 @@
+"""Finds out whether requests wait much longer at this member than at its leader, so that it is impaired (`serving`).
+
+Each member measures its *wait*, which is the longest of these times, whatever their cause:
+
+- since it has known of an entry that it has not applied;
+- since its oldest unanswered write was proposed;
+- since a write to its disk began, or since its process has had almost no processor.
+
+The leader reports its own wait. A follower is impaired if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
+the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
+leader is not impaired, and neither is the follower of a leader that is too old to report.
+
+Without a processor, a member counts few ticks, and would notice very late that it is cut off. It is therefore impaired
+in any role while it has lost its connections to the leader and to a quorum.
+
+Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
+report their own timeouts for this.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from typing import Final
+
+from raftkv.node.health.health import HealthSample
+from raftkv.node.health.peer_table import PeerTable
+from raftkv.node.health.serving import REFUSE_AFTER_S, Trouble
+from raftkv.raft import Raft
+from raftkv.raft.quorum import has_quorum, quorum_value
+
+PATIENCE_S: Final = 1.0
+START_S: Final = 10.0
+"""Time after its start in which a member may catch up, while requests wait."""
+WAIT_RATIO: Final = 3.0
+LEADER_WAIT_KEPT_S: Final = 3.0
+"""The leader reports its longest wait of this time, because the followers might meet the same obstacle later."""
+UNANSWERED_KEPT_S: Final = 2.0
+"""How long a member refuses requests after an unanswered write. Only a new write can show that it has recovered."""
+STARVED: Final = "its process gets too little processor time"
+UNANSWERED: Final = "its writes do not reach the leader"
+MARK_EVERY_S: Final = 0.05
+MARKS_MAX: Final = 1200
+"""Older marks are dropped, so a wait for entries counts up to a minute or more."""
+
+
+class Waits:
+    """Compares this member's wait with that of its leader. Times leave out the stalls of this process.
+
+    Attributes:
+        patience_s: the longest wait that is no trouble; infinite if no other member would be better.
+    """
+
+    def __init__(self, raft: Raft, peers: PeerTable, *, timeout_s: float) -> None:
+        self._raft = raft
+        self._peers = peers
+        self._timeout_s = timeout_s
+        self._now_s = self._leader_wait_s = self._leader_waited_at = 0.0
+        self._unanswered_at = -math.inf
+        self._excused_at = 0.0
+        self._has_caught_up = False
+        self._term = raft.term
+        self._marks: deque[tuple[int, float]] = deque(maxlen=MARKS_MAX)
+        """Indexes that are not applied yet, and since when each is known."""
+        self._trouble = Trouble()
+        self.patience_s = math.inf
+
+    @property
+    def reported_wait_s(self) -> float:
+        raft = self._raft
+        if raft.leader != raft.node_id:
+            return self._timeout_s
+        timeouts_s = {one.node: one.wait_s for one in self._peers.conditions()} | {raft.node_id: self._timeout_s}
+        return max(self._leader_wait_s, quorum_value(raft.membership, timeouts_s, unknown=min) or 0.0)
+
+    def tick(
+        self, passed_s: float, signs: HealthSample, *, done_index: int, unanswered_s: float, is_excused: bool = False
+    ) -> Trouble:
+        """Measure again.
+
+        Args:
+            passed_s: time since the last call.
+            signs: the measurements of the watchdogs.
+            done_index: the last entry that is applied, or that is only held back because no request needs it.
+            unanswered_s: for how long the oldest write is overdue.
+            is_excused: whether maintenance is in progress, whose time does not count towards a refusal.
+        """
+        raft, leader = self._raft, self._peers[self._raft.leader]
+        self._now_s += passed_s
+        if is_excused:
+            self._excused_at = self._now_s
+        behind_s = self._behind_s(done_index)
+        self.patience_s, trouble = math.inf, Trouble()
+        if raft.leader == raft.node_id:
+            self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
+        # A report from before the election counts, too, because the next one might wait behind large messages.
+        elif (report := leader.condition) is not None:
+            has_reached = report.term == raft.term and done_index >= report.commit_index
+            self._has_caught_up |= has_reached or self._now_s > START_S
+            local_s = max(PATIENCE_S, WAIT_RATIO * report.wait_s)
+            self.patience_s = local_s + leader.round_trip_s
+            trouble = self._longest_wait(signs, behind_s, unanswered_s, local_s)
+        if signs.starved_s > PATIENCE_S and self._has_caught_up and self._is_disconnected():
+            trouble = Trouble(STARVED, signs.starved_s)
+        self._trouble = trouble
+        return trouble
+
+    def _longest_wait(self, signs: HealthSample, behind_s: float, unanswered_s: float, local_s: float) -> Trouble:
+        """Return the likely cause of the waits that are too long. `local_s` is the patience without a round trip."""
+        share = 0.5 if self._trouble.reason else 1.0
+        unexcused_s, distance_s = self._now_s - self._excused_at, self.patience_s - local_s
+        waits_s = {}
+        if signs.starved_s > share * local_s:
+            waits_s[STARVED] = signs.starved_s
+        if signs.log_write_s > share * local_s:
+            waits_s["its disk does not respond"] = min(signs.log_write_s, unexcused_s)
+        if self._has_caught_up and behind_s > share * self.patience_s:
+            waits_s["it is behind the other members"] = min(behind_s - distance_s, unexcused_s)
+        if self._has_caught_up and unanswered_s > self.patience_s:
+            waits_s[UNANSWERED] = min(unanswered_s - distance_s, unexcused_s)
+            is_relapse = self._now_s - self._unanswered_at < UNANSWERED_KEPT_S + 2 * self.patience_s
+            if is_relapse or waits_s[UNANSWERED] >= REFUSE_AFTER_S:
+                self._unanswered_at = self._now_s
+        if self._now_s - self._unanswered_at < UNANSWERED_KEPT_S:
+            waits_s[UNANSWERED] = REFUSE_AFTER_S
+        return Trouble(next(iter(waits_s), ""), max(waits_s.values(), default=0.0))
+
+    def _is_disconnected(self) -> bool:
+        raft, connected = self._raft, self._peers.connected()
+        if raft.leader in connected or not raft.membership.voters:
+            return False
+        return not has_quorum(raft.membership, {raft.node_id, *connected})
+
+    def _behind_s(self, done_index: int) -> float:
+        raft, marks = self._raft, self._marks
+        if raft.term != self._term:  # The time of an election is nobody's fault.
+            self._term, self._leader_wait_s = raft.term, 0.0
+            marks.clear()
+        known_index = raft.last_index
+        if raft.leader != raft.node_id:
+            known_index = max([raft.commit_index, *(report.commit_index for report in self._peers.conditions())])
+        while marks and not done_index < marks[0][0] <= known_index:
+            marks.popleft()
+        last_index, last_s = marks[-1] if marks else (done_index, -math.inf)
+        if known_index > last_index and self._now_s - last_s >= MARK_EVERY_S:
+            marks.append((known_index, self._now_s))
+        return self._now_s - marks[0][1] if marks else 0.0
+
+    def _lead(self, wait_s: float) -> None:
+        if wait_s >= self._leader_wait_s or self._now_s - self._leader_waited_at > LEADER_WAIT_KEPT_S:
+            self._leader_wait_s, self._leader_waited_at = wait_s, self._now_s
+        self._has_caught_up = True
