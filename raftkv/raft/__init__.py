@@ -63,7 +63,7 @@ Decisions:
 - On a slow network, the election timeout follows the round trip (`Raft.set_round_trip`), and a large message that is
   still arriving counts as a sign of life (`Raft.message_progressed`).
 - A leader that steps down tells its followers, so that they need not wait for an election timeout.
-- A node that is cut off from the cluster refuses requests, so that its clients use another node (`connectivity`).
+- A node that is cut off from the cluster reports this, so that its clients can use another node (`connectivity`).
 - Each node measures how unhealthy it is (`Raft.set_severity`). An unhealthy leader transfers leadership to a healthier
   follower. If the transfer fails, the leader resigns. Leadership does not move if all nodes are equally unhealthy.
 - A membership takes effect when its entry is appended, and is rolled back if that entry is truncated. A change of more

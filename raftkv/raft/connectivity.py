@@ -1,7 +1,7 @@
 """Detects whether a network partition has cut this node off from the cluster.
 
-Client requests wait during an election, because elections are short. A node that is cut off refuses them instead, so
-that its clients use another node. It counts as cut off if one of these has lasted for half an election timeout:
+An election ends by itself, but a cut might last, and the node must then send its clients to another node. It counts as
+cut off if one of these has lasted for half an election timeout:
 
 - It has not received messages from a quorum of the voters, although a campaign sends requests to all of them.
 - The nodes that it reaches follow a leader that it cannot reach.

@@ -66,6 +66,7 @@ OUR_HELP = {
     "raftkv_voters": "Number of voting members.",
     "raftkv_learners": "Number of non-voting members.",
     "raftkv_spares": "Learners that could replace a lost voter now. Reported only by the leader, if the cluster keeps a number of voters.",
+    "raftkv_serving": "1 while this member accepts requests, as its gRPC health service reports; otherwise 0.",
     "raftkv_failures_tolerated": "Voters that can still fail without stopping writes. Reported only by the leader.",
     "raftkv_tie_breaker_readable": "1 if this member can read the tie-breaker record, 0 if not; absent without one.",
     "raftkv_tie_breaker_term": "Term in the tie-breaker record when this member last read it.",

@@ -8,6 +8,7 @@ import pytest
 
 from raftkv.diagnosis.drill_result import KEY, DrillResult
 from raftkv.node.health.lags import Lags
+from raftkv.node.health.peer_table import PeerTable
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server.metrics.names import OUR_HELP
 from raftkv.server.metrics.raftkv_metrics import failures_tolerated
@@ -28,6 +29,7 @@ def test_the_metrics_of_raftkv_are_served_and_documented(ours: Http) -> None:
 def test_a_cluster_of_one_reports_no_tolerated_failure(ours: Http) -> None:
     ours.put_key(b"any", b"v")
 
+    assert value(ours, "raftkv_serving") == 1
     assert (value(ours, "raftkv_voters"), value(ours, "raftkv_failures_tolerated")) == (1, 0)
     assert value(ours, "raftkv_clock_timestamp_seconds") == pytest.approx(time.time(), abs=20)
     assert value(ours, "raftkv_last_failover_timestamp_seconds") == 0
@@ -41,7 +43,10 @@ def test_a_tie_breaker_counts_only_for_two_or_four_voters_and_without_a_later_te
 ) -> None:
     leader = cores(voters).elect(1)[1]
 
-    assert failures_tolerated(leader.status(), Lags(leader, 0).measured(), TieBreakerRecord(record_term)) == expected
+    assert (
+        failures_tolerated(leader.status(), Lags(leader, PeerTable(), 0).measured(), TieBreakerRecord(record_term))
+        == expected
+    )
 
 
 def test_every_put_counts_in_the_latency_histogram(ours: Http) -> None:

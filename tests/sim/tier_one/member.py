@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from raftkv.node.health.lags import Lags
+from raftkv.node.health.peer_table import PeerTable
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.node.recovery import recover_raft
 from raftkv.node.requests.proposals import Proposals
@@ -104,7 +105,7 @@ class Member:
             settings=lambda: self._settings,
             connected=self._connected,
             zones=dict,
-            lags=Lags(self.raft, 0.0).measured,
+            lags=Lags(self.raft, PeerTable(), 0.0).measured,
             now_s=self.world.now / 1e6,
             step_s=2 * self.tick_length / 1e6,
             probation_s=8 * self.tick_length / 1e6,
