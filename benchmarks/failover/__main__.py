@@ -272,8 +272,10 @@ def possible(faults: Sequence[str]) -> list[str]:
     multiple=True,
     type=click.Choice(["all", *minority.NAMES]),
     help="Measure this lasting fault of one member instead, at a quarter of the full rate; you can repeat this flag. "
-    "Only far-voter has several rounds. Needs root.",
+    "--rounds counts only for far-voter. Needs root.",
 )
+@option("--repeats", type=click.IntRange(1), default=1, help="Number of new clusters for each lasting fault.")
+@option("--rate", type=click.IntRange(10), help="Puts per second during a lasting fault, instead of a quarter.")
 @option("--at", "role", type=click.Choice(minority.ROLES), help="The member with the lasting fault.  [default: both]")
 @option(
     "--seconds",
@@ -290,6 +292,8 @@ def main(
     rounds: int,
     loads: tuple[str, ...],
     lasting: tuple[str, ...],
+    repeats: int,
+    rate: int | None,
     role: str | None,
     seconds: float,
     is_brief: bool,
@@ -302,12 +306,13 @@ def main(
     python -m benchmarks.failover --against etcd --lasting all
     python -m benchmarks.failover --lasting narrow-link --at leader
     """  # noqa: D301 - click reads the \b
-    if (faults or loads) if lasting else role:
-        raise click.UsageError("use either --lasting and --at, or --fault and --load")
+    if (faults or loads) if lasting else (role or rate or repeats > 1):
+        raise click.UsageError("use either --lasting with --at, --rate and --repeats, or --fault and --load")
     if lasting:
         if not (names := possible(minority.NAMES if "all" in lasting else lasting)):
             raise click.ClickException("this host can inject none of these faults")
-        rows = minority.measure_all(systems, names, [role] if role else minority.ROLES, rounds, seconds)
+        roles = [role] if role else minority.ROLES
+        rows = minority.measure_all(systems, names, roles, rounds, seconds, repeats=repeats, rate=rate)
         return Result({"lasting": rows}, minority.table(rows), is_good=not any("failure" in row for row in rows))
     names = possible(faults or list(FAULTS))
     found: list[Round] = []

@@ -38,11 +38,12 @@ class EtcdClient:
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._channels = [grpc.aio.insecure_channel(endpoint, options=OPTIONS) for endpoint in endpoints]
         self._puts = [_method(channel, "Put", rpc_pb2.PutResponse) for channel in self._channels]
+        self._ranges = [_method(channel, "Range", rpc_pb2.RangeResponse) for channel in self._channels]
         self.at = 0
 
-    async def connect(self) -> None:
+    async def connect(self, timeout_s: float = CALL_DEADLINE_S) -> None:
         """Connect to every endpoint, and wait until all are connected."""
-        async with asyncio.timeout(CALL_DEADLINE_S):
+        async with asyncio.timeout(timeout_s):
             await asyncio.gather(*(channel.channel_ready() for channel in self._channels))
 
     async def close(self) -> None:
@@ -51,9 +52,16 @@ class EtcdClient:
 
     async def put(self, key: bytes, value: bytes, *, timeout_s: float) -> str | None:
         """Send the put once, to the current endpoint. After a failure, return the error and use the next endpoint."""
+        return await self._once(self._puts, rpc_pb2.PutRequest(key=key, value=value), timeout_s)
+
+    async def get(self, key: bytes, *, timeout_s: float) -> str | None:
+        """Like `put`, for a linearizable read."""
+        return await self._once(self._ranges, rpc_pb2.RangeRequest(key=key), timeout_s)
+
+    async def _once(self, methods: Sequence[Any], request: Any, timeout_s: float) -> str | None:
         used = self.at = self._connected()
         try:
-            await self._puts[used](rpc_pb2.PutRequest(key=key, value=value), timeout=timeout_s)
+            await methods[used](request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
             # If several calls fail at the same time, only the first selects the next endpoint.
             if self.at == used:

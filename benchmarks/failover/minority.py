@@ -17,7 +17,7 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 from dataclasses import astuple
 from itertools import product
 from pathlib import Path
@@ -29,7 +29,8 @@ from benchmarks.failover.background import full_rate
 from benchmarks.failover.client import PUT_DEADLINE_S, EtcdClient
 from benchmarks.failover.faults import lacks_program
 from benchmarks.failover.gated_cluster import DISK_BYTES
-from benchmarks.failover.minority_cluster import LASTING_FAULTS, Cluster, distant_link
+from benchmarks.failover.go_client import go_client
+from benchmarks.failover.minority_cluster import LASTING_FAULTS, Cluster, LastingFault, distant_link
 from benchmarks.harness.runner import fields
 from benchmarks.harness.systems import note
 from raftkv.lab.drill.measuring import longest_outage
@@ -46,6 +47,12 @@ ROLES = ("follower", "leader")
 WARM_S = 0.5
 BEFORE_S = 1.5
 GRACE_S = 2.0
+PATIENT_GRACE_S = 6.0
+PATIENT_DEADLINE_S = 10.0
+GO_DEADLINE_S = 5.0
+"""The default of etcdctl."""
+FEW_CALLERS = 16
+FEW_PER_S = 60
 LEASE_TTL_S = 10
 FAULT_S = 10.0
 """The last renewal is `WARM_S + BEFORE_S` before the fault, so a lease without another one ends during the fault."""
@@ -60,22 +67,26 @@ def lacks(name: str) -> str | None:
     """Return what this host lacks for a fault, if anything."""
     if os.geteuid() != 0:
         return "root"
-    return lacks_program("ip", "etcdctl")() or (None if name == FAR_VOTER else LASTING_FAULTS[name].lacks())
+    return lacks_program("ip", "etcd", "etcdctl")() or (None if name == FAR_VOTER else LASTING_FAULTS[name].lacks())
 
 
 def measure_all(
-    systems: Sequence[str], names: Sequence[str], roles: Sequence[str], rounds: int, fault_s: float
+    systems: Sequence[str],
+    names: Sequence[str],
+    roles: Sequence[str],
+    rounds: int,
+    fault_s: float,
+    *,
+    repeats: int,
+    rate: int | None,
 ) -> list[Row]:
-    """Inject each fault once for each role and system. `rounds` is the number of failovers beside a far voter.
+    """Inject each fault `repeats` times for each role and system. `rounds` counts the failovers beside a far voter.
 
     A round that could not be completed has a `failure` in place of its figures.
     """
-    full = [_in_new_cluster({"system": system}, 3, _full_rate) for system in systems]
-    if any("failure" in row for row in full):
-        raise RuntimeError("the full rate could not be measured")
-    rates = {row["system"]: row["rate"] / 4 for row in full}
+    rates = {system: rate or _quarter_rate(system) for system in systems}
     rows = []
-    for name, role, system in product(names, roles, systems):
+    for _, name, role, system in product(range(repeats), names, roles, systems):
         if name != FAR_VOTER and system in LASTING_FAULTS[name].systems and (name != "healthy" or role == roles[0]):
             row = {"fault": name, "at": role, "system": system}
             rows.append(_in_new_cluster(row, 3, _lasting_fault, name, role, rates[system], fault_s))
@@ -86,19 +97,31 @@ def measure_all(
     return rows
 
 
+def _quarter_rate(system: str) -> float:
+    row = _in_new_cluster({"system": system}, 3, _full_rate)
+    if "failure" in row:
+        raise RuntimeError("the full rate could not be measured")
+    return float(row["rate"] / 4)
+
+
 def table(rows: Sequence[Row]) -> list[str]:
-    line = "{:<28}{:<10}{:<8}{:>14}{:>13}{:>13}{:>12}{:>16}".format
+    titles = {
+        "at": "at",
+        "system": "system",
+        "rate_before": "puts/s",
+        "share": "share",
+        "patient_share": "patient",
+        "go_share": "Go",
+        "go_failed": "Go failed",
+        "leases_lost": "leases lost",
+        "expired_early": "early TTLs",
+    }
+    line = "{:<28}{:<10}{:<8}{:>7}{:>7}{:>9}{:>6}{:>11}{:>13}{:>12}{:>16}".format
     lines = [
-        line(
-            "lasting fault",
-            "at",
-            "system",
-            "puts/s before",
-            "share after",
-            "leases lost",
-            "early TTLs",
-            "needs operator",
-        )
+        f"share: of the rate from {GRACE_S:g} s on, for callers that move on after an error or {PUT_DEADLINE_S:g} s",
+        f"patient, Go: from {PATIENT_GRACE_S:g} s on, for callers that move on after an error, and for Go's client",
+        f"Go failed: share of failed calls of its {FEW_CALLERS} callers during the whole fault",
+        line("lasting fault", *titles.values(), "needs operator"),
     ]
     for row in rows:
         if "failure" in row:
@@ -108,7 +131,7 @@ def table(rows: Sequence[Row]) -> list[str]:
             medians = {case: round(statistics.median(times)) for case, times in row["outages_ms"].items()}
             lines.append(f"{row['system']}, median failover in ms, with a fifth voter near or far: {fields(medians)}")
             continue
-        figures = (row[name] for name in ("at", "system", "rate_before", "share", "leases_lost", "expired_early"))
+        figures = (row.get(name, "-") for name in titles)
         lines.append(line(LASTING_FAULTS[row["fault"]].title, *figures, "no" if row["has_healed"] else "yes"))
     return lines
 
@@ -132,43 +155,68 @@ def _in_new_cluster(row: Row, members: int, play: Callable[..., Any], *arguments
 # The rest runs on the clients' host.
 
 
-def _start(cluster: Cluster) -> None:
-    if not cluster.heals():
-        raise TimeoutError(f"the cluster does not start: {cluster.sick.data.with_suffix('.log').read_text()[-2000:]}")
-
-
 async def _full_rate(cluster: Cluster, _stack: ExitStack) -> Row:
-    _start(cluster)
+    cluster.start()
     cluster.elect(cluster.members[0])
     return {"rate": round(full_rate(cluster.endpoints(0), seconds=3.0))}
 
 
 @asynccontextmanager
-async def _writing(cluster: Cluster, rate: float) -> AsyncIterator[Writer]:
+async def _writing(
+    cluster: Cluster, rate: float, callers: int = LOAD_CALLERS, deadline_s: float = PUT_DEADLINE_S
+) -> AsyncIterator[Writer]:
     """Write with one client per member. Each begins at its member, and goes to the next after an error or a timeout."""
     clients = [EtcdClient(cluster.endpoints(first)) for first in range(len(cluster.members))]
-    for client in clients:
-        await client.connect()
+    async with AsyncExitStack() as stack:
+        for client in clients:
+            stack.push_async_callback(client.close)
+            await client.connect()
+        yield _start_writer(stack, clients, rate, callers, deadline_s)
 
+
+def _start_writer(
+    stack: AsyncExitStack, clients: Sequence[EtcdClient], rate: float, callers: int, deadline_s: float
+) -> Writer:
     async def put(number: int) -> str | None:
         key = b"load/%04d" % random.randrange(LOAD_KEYS)
-        return await clients[number % len(clients)].put(key, LOAD_VALUE, timeout_s=PUT_DEADLINE_S)
+        return await clients[number % len(clients)].put(key, LOAD_VALUE, timeout_s=deadline_s)
 
-    writer = Writer(put, callers=LOAD_CALLERS)
+    writer = Writer(put, callers=callers)
     writer.start(rate)
-    try:
-        await asyncio.sleep(WARM_S)
-        yield writer
-    finally:
-        await writer.stop()
-        for client in clients:
-            await client.close()
+    stack.push_async_callback(writer.stop)
+    return writer
 
 
-async def _rate(writer: Writer, seconds: float) -> float:
-    began = time.monotonic()
-    await asyncio.sleep(seconds)
-    return writer.acknowledged_since(began) / (time.monotonic() - began)
+def _rate(writer: Writer, since: float) -> float:
+    return writer.acknowledged_since(since) / (time.monotonic() - since)
+
+
+async def _shares(cluster: Cluster, fault: LastingFault, rate: float, fault_s: float) -> Row:
+    """Inject the fault while three kinds of callers write. Calls that outlast it are not counted."""
+    async with AsyncExitStack() as stack:
+        proxy = await stack.enter_async_context(go_client(cluster.endpoints(0)))
+        go = _start_writer(stack, [proxy], FEW_PER_S, FEW_CALLERS, GO_DEADLINE_S)
+        patient = await stack.enter_async_context(_writing(cluster, FEW_PER_S, FEW_CALLERS, PATIENT_DEADLINE_S))
+        injected = stack.enter_context(ExitStack())
+        writer = await stack.enter_async_context(_writing(cluster, rate))
+        await asyncio.sleep(WARM_S + BEFORE_S)
+        before = {one: _rate(one, time.monotonic() - BEFORE_S) for one in (writer, patient, go)}
+        await asyncio.to_thread(injected.enter_context, fault.make(cluster))
+        began, failed_before = time.monotonic(), go.errors.total()
+        await asyncio.sleep(fault_s)
+        failed = go.errors.total() - failed_before
+        calls = failed + go.acknowledged_since(began)
+        row = {
+            "rate_before": round(before[writer]),
+            "share": round(_rate(writer, began + GRACE_S) / before[writer], 2),
+            "failed_puts": writer.errors.total(),
+            "go_calls": calls,
+            "go_failed": round(failed / max(1, calls), 3),
+        }
+        if fault_s > PATIENT_GRACE_S:
+            for name, one in (("patient_share", patient), ("go_share", go)):
+                row[name] = round(_rate(one, began + PATIENT_GRACE_S) / before[one], 2)
+        return row
 
 
 def _hold_lease(cluster: Cluster, stack: ExitStack, number: int) -> tuple[int, subprocess.Popen[bytes]]:
@@ -184,7 +232,7 @@ async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: st
     fault, healthy = LASTING_FAULTS[name], cluster.members[0]
     if fault.own_disk:
         stack.enter_context(disks_at([cluster.sick.data], cluster.sick.data.with_name("images"), size=DISK_BYTES))
-    _start(cluster)
+    cluster.start()
     cluster.elect(cluster.sick if role == "leader" else healthy)
     holders = dict(_hold_lease(cluster, stack, number) for number in range(LEASES))
     for number in range(LEASES):
@@ -194,26 +242,18 @@ async def _lasting_fault(cluster: Cluster, stack: ExitStack, name: str, role: st
         healthy.call(paths.PUT, key=b"ttl/%d" % number, lease=lease.ID)
     if not all(holder.stdout and holder.stdout.readline() for holder in holders.values()):
         raise RuntimeError("etcdctl has not renewed its lease before the fault")
-    with ExitStack() as injected:
-        async with _writing(cluster, rate) as writer:
-            before = await _rate(writer, BEFORE_S)
-            await asyncio.to_thread(injected.enter_context, fault.make(cluster))
-            await asyncio.sleep(GRACE_S)
-            during = await _rate(writer, fault_s - GRACE_S)
+    shares = await _shares(cluster, fault, rate, fault_s)
     has_healed = cluster.heals()
     alive = {lease.ID for lease in healthy.call(paths.LEASE_LEASES).leases}
-    return {
-        "rate_before": round(before),
-        "share": round(during / before, 2),
+    return shares | {
         "leases_lost": sum(lease not in alive or holder.poll() is not None for lease, holder in holders.items()),
         "expired_early": LEASES - healthy.call(paths.RANGE, key=b"ttl/", range_end=b"ttl0").count,
         "has_healed": has_healed,
-        "failed_puts": writer.errors.total(),
     }
 
 
 async def _far_voter(cluster: Cluster, stack: ExitStack, rounds: int, rate: float) -> Row:
-    _start(cluster)
+    cluster.start()
     outages_ms = {}
     for place in ("near", "far"):
         if place == "far":
@@ -229,12 +269,13 @@ async def _failover_ms(cluster: Cluster, number: signal.Signals, rate: float) ->
     leader = cluster.members[0]
     cluster.elect(leader)
     async with _writing(cluster, rate) as writer:
+        await asyncio.sleep(WARM_S)
         began = time.monotonic()
         leader.send(number)
         await asyncio.to_thread(wait_for, lambda: writer.acknowledged_since(began) > 3 * LOAD_CALLERS, "writes")
         outage = longest_outage(writer.acknowledged_at, since=began, until=time.monotonic())
     leader.send(signal.SIGCONT)
-    _start(cluster)
+    cluster.start()
     return round(1000 * outage.seconds)
 
 

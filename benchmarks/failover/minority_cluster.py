@@ -28,25 +28,28 @@ from tests.rigs.slow_network import Link, wide_area_devices
 from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 from tests.support import wait_for
 
+START_S = 60.0
 HEAL_S = 20.0
 SMALL_QUOTA_BYTES = 1 << 20
 FREE_BYTES = 32 << 20
 FAR_S = 0.6
+_PATIENT = Timeouts(call_s=20.0, dial_s=10.0)
+_POLLING = Timeouts(call_s=3.0, dial_s=0.5)
 
 
 class Member:
-    """A node with default settings. Its log is next to its data directory."""
+    """A node with default settings, except for `flags`. Its log is next to its data directory."""
 
     def __init__(self, system: str, name: str, host: Host, data: Path, initial_cluster: str) -> None:
         self.name, self.host, self.data = name, host, data
-        self.endpoint = f"{host.address}:2379"
-        clients, peers = f"http://{self.endpoint}", f"http://{host.address}:2380"
-        self._command = [
-            *(*COMMANDS[system], "--name", name, "--data-dir", str(data), "--initial-cluster", initial_cluster),
-            *("--listen-client-urls", clients, "--advertise-client-urls", clients),
-            *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
-        ]
+        self.flags: list[str] = []
+        self._command = [*COMMANDS[system], "--name", name, "--data-dir", str(data)]
+        self._initial_cluster = initial_cluster
         self._process: subprocess.Popen[bytes] | None = None
+
+    @property
+    def endpoint(self) -> str:
+        return f"{self.host.address}:2379"
 
     @property
     def pid(self) -> int | None:
@@ -55,7 +58,12 @@ class Member:
     def start(self, *flags: str, environment: Sequence[str] = ()) -> None:
         """Start the node unless it runs."""
         if self.pid is None:
-            command = self.host.command("env", *environment, *self._command, *flags)
+            clients, peers = f"http://{self.endpoint}", f"http://{self.host.address}:2380"
+            command = self.host.command(
+                *("env", *environment, *self._command, "--initial-cluster", self._initial_cluster),
+                *("--listen-client-urls", clients, "--advertise-client-urls", clients),
+                *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, *self.flags, *flags),
+            )
             with self.data.with_suffix(".log").open("ab") as log:
                 self._process = subprocess.Popen(command, stdout=log, stderr=log)
 
@@ -68,13 +76,13 @@ class Member:
             self._process.kill()
             self._process.wait()
 
-    def call(self, path: str, **fields: Any) -> Any:
-        with Caller([self.endpoint], Timeouts(call_s=3.0, dial_s=0.2)) as caller:
+    def call(self, path: str, timeouts: Timeouts = _PATIENT, **fields: Any) -> Any:
+        with Caller([self.endpoint], timeouts) as caller:
             return caller.call(path, **fields)
 
     def accepts(self, path: str, **fields: Any) -> bool:
         try:
-            self.call(path, **fields)
+            self.call(path, _POLLING, **fields)
         except RequestError:
             return False
         return True
@@ -99,9 +107,13 @@ class Cluster:
         count = len(self.members)
         return [self.members[(first + step) % count].endpoint for step in range(count)]
 
-    def heals(self) -> bool:
-        """Start the members that do not run, as a supervisor does. Returns whether all accept a put within `HEAL_S`."""
-        end = time.monotonic() + HEAL_S
+    def start(self) -> None:
+        if not self.heals(START_S):
+            raise TimeoutError(f"the cluster does not start: {self.sick.data.with_suffix('.log').read_text()[-2000:]}")
+
+    def heals(self, within_s: float = HEAL_S) -> bool:
+        """Start the members that do not run, as a supervisor does. Returns whether all accept a put in time."""
+        end = time.monotonic() + within_s
         while time.monotonic() < end:
             for member in self.members:
                 member.start()

@@ -1,0 +1,30 @@
+"""Run today's benchmarks on the server and the client of the last release."""
+
+from __future__ import annotations
+
+import compileall
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import click
+import pytest
+
+from tests.versions.releases import RELEASES, ROOT, unpack
+
+LAST_RELEASE: Final = [release for release in RELEASES if not release.is_interim][-1]
+
+
+@contextmanager
+def release_environment() -> Iterator[dict[str, str]]:
+    """Yield the environment of a process that imports `raftkv` from the release, and all else from this checkout."""
+    with tempfile.TemporaryDirectory(prefix="raftkv-release-") as directory:
+        try:
+            unpack(LAST_RELEASE, Path(directory))
+        except pytest.fail.Exception as error:
+            raise click.ClickException(str(error)) from None
+        compileall.compile_dir(directory, quiet=2)
+        yield os.environ | {"PYTHONPATH": f"{directory}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
