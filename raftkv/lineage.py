@@ -163,6 +163,16 @@ def is_write(entry: Entry) -> bool:
     return any(command.WhichOneof("operation") in _WRITES for command in commands)
 
 
+def is_stranger(claim: peer_pb2.Claim, founder: int) -> bool:
+    """Return whether a claim is from another cluster than that of `founder`. Both can have the same flags and IDs."""
+    return _differ(founder_of(claim), founder)
+
+
+def founder_of(claim: peer_pb2.Claim) -> int:
+    """Return the mark of the cluster's first leader; UNKNOWN until its first entry is committed."""
+    return Lineage.of(claim.lineage[:3]).founder if claim.commit_index else UNKNOWN
+
+
 def conflict(own: Claim, other: Claim) -> str:
     """Return why two logs belong to different histories; an empty string if nothing shows that they do.
 

@@ -12,6 +12,9 @@ A member that stops keeps its data. It tries to copy the data of the other clust
 member's writes (`rebuilding`). A member stopped by rule 1 or 3 could serve again after a restart, so the stop is
 recorded in its data directory, and later starts refuse the data.
 
+A *stranger* belongs to a cluster with another founder, such as a staging pod at the former address of a member. It is
+refused, and the rules do not apply to a member that has a quorum without it (`_ignores_stranger`).
+
 One peer's word does not stop a member of a working cluster: see `removal` and `refused`.
 """
 
@@ -19,12 +22,23 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import zlib
 from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
-from raftkv.lineage import TERMS_MAX, Claim, conflict, contains_writes, is_ahead, is_write, outlasts
+from raftkv.lineage import (
+    TERMS_MAX,
+    Claim,
+    conflict,
+    contains_writes,
+    founder_of,
+    is_ahead,
+    is_stranger,
+    is_write,
+    outlasts,
+)
 from raftkv.node import Node
 from raftkv.node.events import Failed
 from raftkv.node.kept_log import read_entry
@@ -47,6 +61,8 @@ ANNOUNCE_S: Final = 1.0
 FOUNDER_LOOK_S: Final = 0.05
 SERVING_S: Final = 3.0
 """Time for which a node that never had a leader does not campaign after an unconnected peer has reported one."""
+HOMELESS_S: Final = 5.0
+"""Time in which a stranger that has just started finds the leader of its own cluster."""
 RECENT_TERMS: Final = 16
 """Number of terms in a claim sent to a connected peer. The handshake has already compared the whole lineages."""
 STILL_SERVE: Final = "the members that it has removed still serve; start it without --force-new-cluster"
@@ -93,8 +109,8 @@ class LineageGuard:
         self._refused_by: dict[NodeId, str] = {}
         """Peers that refuse this member's data, with their reasons."""
         self._refusals: dict[NodeId, report_pb2.Refusal] = {}
-        self._diverged: set[NodeId] = set()
-        """Peers whose own responses have confirmed that they have a different history."""
+        self._diverged: dict[NodeId, float] = {}
+        """Peers whose own responses have confirmed a different history, and since when they have had no leader."""
         self._log_once = LogOnce()
         self.held = ""
 
@@ -203,7 +219,7 @@ class LineageGuard:
     def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
         self._refusals.pop(peer, None)
         self._refused_by.pop(peer, None)
-        self._diverged.discard(peer)
+        self._diverged.pop(peer, None)
         self._serving_until.pop(peer, None)
         if claim is not None:
             term = Claim.of(claim).lineage.term_at(claim.commit_index).number
@@ -236,6 +252,8 @@ class LineageGuard:
     def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
         """A report does not count if it is from a leftover member of another history, or if this cluster `outlasts` it."""
         own, other, why = self._own(), Claim.of(claim), self.conflict(claim)
+        if self._ignores_stranger(claim):
+            return None
         if outlasts(own, other):
             if not why:
                 self._node.mark_term()  # A newly committed entry proves to the peer that this cluster has a quorum.
@@ -247,10 +265,11 @@ class LineageGuard:
 
     def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
         self._refusals[peer] = report_pb2.Refusal(member=peer, reason=why, has_diverged=True)
-        self._diverged.add(peer)
+        now = asyncio.get_running_loop().time()
+        self._diverged[peer] = math.inf if claim.is_serving else min(now, self._diverged.get(peer, now))
         self._committed.pop(peer, None)
         self._require_log()
-        self._decide(self._node.name_of(peer), Claim.of(claim), why, ())
+        self._decide(self._node.name_of(peer), claim, why, (), is_homeless=now > self._diverged[peer] + HOMELESS_S)
 
     def missed(self, roster: peer_pb2.Roster) -> None:
         """Handle the member table of an unverified caller. Stop this node if the table lists a started member at this
@@ -259,6 +278,8 @@ class LineageGuard:
         Anyone who can connect to the peer port can send such a table. It is therefore trusted only if this node has no
         peer to ask: if it is new and has never had a leader, or if it is the only voter.
         """
+        if self._ignores_stranger(roster.claim):
+            return
         node, raft = self._node, self._node.raft
         table = MemberTable.of(roster.table)
         own_urls = self._own_urls()
@@ -282,25 +303,48 @@ class LineageGuard:
         elif raft.membership.voters != {raft.node_id}:
             return
         elif why := self.conflict(roster.claim):
-            self._decide(", ".join(urls), other, why, urls)
+            self._decide(", ".join(urls), roster.claim, why, urls)
             return
         else:
             has_lost_data = other.commit_index > own.last_index
         if has_lost_data:
             self._stop(DataLostError(f"{self._data_dir.path}: {LOST_DATA}", peer_urls=urls, is_final=True))
 
-    def _decide(self, name: str, other: Claim, why: str, peer_urls: Collection[str]) -> None:
-        """Apply the rules in this module's docstring."""
-        own, membership = self._own(), self._node.raft.membership
+    def _decide(
+        self, name: str, claim: peer_pb2.Claim, why: str, peer_urls: Collection[str], *, is_homeless: bool = False
+    ) -> None:
+        """Apply the rules in this module's docstring.
+
+        A quorum without any write still yields to a stranger with data that finds no cluster of its own
+        (`is_homeless`). That is the real member, and the quorum has started without its volumes.
+        """
+        own, other = self._own(), Claim.of(claim)
         text = f"this member and {name} have different histories: {why}"
         is_outdated = is_ahead(other, own)
         is_smaller = own.is_serving and other.is_serving and own.voters <= other.voters
-        is_minority = other.is_serving and not has_quorum(membership, set(membership.members) - self._diverged)
-        if is_outdated or ((is_smaller or is_minority) and not is_ahead(own, other)):
+        is_minority = other.is_serving and not self._has_quorum_left()
+        if self._ignores_stranger(claim):
+            must_stop = is_outdated and is_homeless
+        else:
+            must_stop = is_outdated or ((is_smaller or is_minority) and not is_ahead(own, other))
+        if must_stop:
             text = f"{self._data_dir.path}: {text}"
             self._stop(DivergedError(text, peer_urls=peer_urls, is_final=is_outdated or is_smaller))
         else:
             self._log_once(log, text, "they exchange no data; raftkv doctor says what to do")
+
+    def _ignores_stranger(self, claim: peer_pb2.Claim) -> bool:
+        """Whether a claim is from a stranger, and this member's cluster can do without it.
+
+        A member that is alone has no peer that vouches for it: it might have lost its disk, and founded a new cluster.
+        """
+        if len(self._node.members) == 1 or not is_stranger(claim, founder_of(self.claim(is_short=True))):
+            return False
+        return bool(self._node.raft.leader) or self._has_quorum_left()
+
+    def _has_quorum_left(self) -> bool:
+        membership = self._node.raft.membership
+        return has_quorum(membership, set(membership.members) - self._diverged.keys())
 
     def _refuses_quorum(self) -> bool:
         """Whether the cluster would lose its quorum if all members stopped whose data this one refuses."""

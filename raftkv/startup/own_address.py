@@ -13,6 +13,7 @@ from typing import Final
 
 from raftkv.config import ServerConfig
 from raftkv.errors import DataDirError
+from raftkv.lineage import UNKNOWN
 from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback, port_of
 from raftkv.net.connecting import resolved
 from raftkv.startup.reachable import is_this_host
@@ -45,10 +46,12 @@ async def _leads_here(config: ServerConfig, url: str) -> bool:
     return any(any(map(is_this_host, hosts)) if has_wildcard(one) else host_of(one) in hosts for one in listened)
 
 
-async def runs_at(urls: Iterable[str], cluster_id: int, member: int, tls: ClientContext | None) -> str:
+async def runs_at(
+    urls: Iterable[str], cluster_id: int, member: int, tls: ClientContext | None, founder: int = UNKNOWN
+) -> str:
     """Return one of `urls` at which a node runs as `member`; empty if there is none. This node must not listen yet."""
     for url in urls:
-        if are_urls([url]) and await ask_who_runs(dial_address(url), cluster_id, member, tls, ANSWER_S) is not None:
+        if are_urls([url]) and await ask_who_runs(dial_address(url), cluster_id, member, tls, ANSWER_S, founder):
             return url
     return ""
 
@@ -66,7 +69,9 @@ async def refuse_clone(
     if own is None or (is_apart and not (table.tie_breaker and table.tie_breaker.address)):
         return
     elsewhere = [url for url in own.peerURLs if url not in listened]
-    if url := await runs_at(elsewhere, identity.cluster_id, own.ID, tls):
+    if url := await runs_at(
+        elsewhere, identity.cluster_id, own.ID, tls, data_dir.first_term.mark if data_dir.first_term else UNKNOWN
+    ):
         mark_as_clone(data_dir)
         raise CloneError(config.data_dir, f"at {url}")
     if mark.exists() and len(elsewhere) == len(own.peerURLs) and not config.force_new_cluster:

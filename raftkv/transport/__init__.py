@@ -7,6 +7,8 @@
     └─────┬─────┘                             └─────┬─────┘
           └──── InstallSnapshot: SnapshotChunk, … ──┘           the leader connects
 
+If the smaller ID answers calls but does not connect, the larger one opens the stream.
+
 - `transport.py`: manages all connections of a node.
 - `link.py`: queues the messages to one peer.
 - `pace.py`: measures the round trip to a peer, and reports the progress of large messages.

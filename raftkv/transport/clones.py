@@ -12,6 +12,7 @@ new run ID is checked by a call to the member's address:
 The last row is for networks in which only one side can open connections, and for outdated peer URLs. A member counts as
 moved if its address has not answered for `MOVED_AFTER_S`, and the caller has all entries that the member last reported
 as committed. A caller of release 0.4 or earlier does not say where it listens, and is assumed to listen at the address.
+A caller without an address of its own does not wait if the member has a host name: pods move faster than their names.
 
 A clone is refused before its data is compared or recorded, so the member stays valid. A clone that finds out what it is
 marks its directory and stops (`CloneError`), so that it cannot count as moved when the member is down later.
@@ -28,6 +29,9 @@ from shlex import quote
 from typing import Final
 
 from raftkv.errors import DataDirError, PeerError, RequestError
+from raftkv.lineage import founder_of, is_stranger
+from raftkv.net.addresses import host_of
+from raftkv.net.lookup import is_ip_address
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import ClientContext
@@ -68,14 +72,19 @@ class CloneCheck:
         """For each member: its last accepted run and the run that calls from elsewhere, and since when it does."""
 
     async def check(self, link: PeerLink, hello: peer_pb2.Hello, *, is_stream: bool) -> None:
-        """Raises PeerError unless the caller is the member of `link`. `is_stream` is False for a snapshot."""
+        """Raises PeerError unless the caller is the member of `link`.
+
+        `is_stream` is False for a snapshot, and for a stream that replaces one which this node has opened.
+        """
         if self._histories.is_recorded(hello):
             # A clone of a machine's memory has the member's run ID. The member never opens a second stream.
             if is_stream and await _is_alive(link):
                 raise PeerError(_another_runs(link))
             return
         listens_there = not hello.HasField("place") or not set(link.peer.urls).isdisjoint(hello.place.peer_urls)
-        answer = await ask_member(link, hello.cluster_id, self._tls, DOUBT_S if listens_there else ANSWER_S)
+        awaits_name = not hello.place.peer_urls and not any(is_ip_address(host_of(url)) for url in link.peer.urls)
+        timeout_s = DOUBT_S if listens_there or awaits_name else ANSWER_S
+        answer = await ask_member(link, hello.cluster_id, self._tls, timeout_s, founder_of(hello.claim))
         if answer is not None and answer.sender and answer.run_id == hello.run_id:
             return
         is_other = answer is not None and (bool(answer.sender) or hello.HasField("place"))
@@ -84,9 +93,9 @@ class CloneCheck:
         if hello.run_id in self._clones or (link.is_connected and link.run_id != hello.run_id):
             raise PeerError(_another_runs(link))
         if not listens_there:
-            self._check_move(link, hello)
+            self._check_move(link, hello, 0.0 if awaits_name else MOVED_AFTER_S)
 
-    def _check_move(self, link: PeerLink, hello: peer_pb2.Hello) -> None:
+    def _check_move(self, link: PeerLink, hello: peer_pb2.Hello, wait_s: float) -> None:
         """Raises PeerError unless the member counts as moved. Two callers that compete keep each other out."""
         now, runs = asyncio.get_running_loop().time(), (link.run_id, hello.run_id)
         if link.node not in self._moving or self._moving[link.node][0] != runs:
@@ -95,17 +104,17 @@ class CloneCheck:
         advice = f"if the member has moved, run raftkv member update {quote(link.name)} --peer-urls=URLS"
         if link.claim is not None and hello.claim.last_index < link.claim.commit_index:
             raise PeerError(f"{silent}, and this node has an older copy of its data; {advice}")
-        if now < self._moving[link.node][1] + MOVED_AFTER_S:
-            raise PeerError(f"{silent}, so this node might be a copy of it, and waits {MOVED_AFTER_S:g} s; {advice}")
+        if now < self._moving[link.node][1] + wait_s:
+            raise PeerError(f"{silent}, so this node might be a copy of it, and waits {wait_s:g} s; {advice}")
         log.warning("%s, but has called from elsewhere; %s", silent, advice)
 
 
 async def ask_member(
-    link: PeerLink, cluster_id: int, tls: ClientContext | None, timeout_s: float
+    link: PeerLink, cluster_id: int, tls: ClientContext | None, timeout_s: float, founder: int
 ) -> peer_pb2.Roster | None:
     """Call all addresses of a member, and return the first answer that is not from a different member."""
     calls = [
-        asyncio.create_task(ask_who_runs(address, cluster_id, link.node, tls, timeout_s))
+        asyncio.create_task(ask_who_runs(address, cluster_id, link.node, tls, timeout_s, founder))
         for address in filter(None, (*link.peer.dials, link.peer.elsewhere))
     ]
     try:
@@ -119,13 +128,13 @@ async def ask_member(
 
 
 async def ask_who_runs(
-    address: str, cluster_id: int, member: int, tls: ClientContext | None, timeout_s: float
+    address: str, cluster_id: int, member: int, tls: ClientContext | None, timeout_s: float, founder: int
 ) -> peer_pb2.Roster | None:
     """Return the answer of the process that runs as `member` at an address; None if none answers in time."""
     with suppress(PeerError, RequestError, TimeoutError):
         async with asyncio.timeout(timeout_s):
             answer: peer_pb2.Roster = await call_peer(address, "Meet", peer_pb2.Roster(), timeout_s=timeout_s, tls=tls)
-        if answer.cluster_id == cluster_id and answer.sender in (0, member):
+        if answer.cluster_id == cluster_id and answer.sender in (0, member) and not is_stranger(answer.claim, founder):
             return answer
     return None
 

@@ -23,6 +23,7 @@ from contextlib import asynccontextmanager
 
 from raftkv import wire
 from raftkv.errors import LEADER_CHANGED, FailedPrecondition, Outcome, PeerError, RequestError, Unavailable
+from raftkv.lineage import founder_of, is_stranger
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import Rpc
@@ -132,6 +133,7 @@ class Discovery:
         on_removed: called if the table of a known member shows that this node was removed.
         on_newer: called when the result of `newer_members` or `unverified_members` might have changed.
         on_call: called when another node of this cluster has sent its member table.
+        on_answer: called when a member to which this node has no stream has answered.
         histories: the table of a member with another history is not used.
         lead: carries out a membership change if this node is the leader.
     """
@@ -145,6 +147,7 @@ class Discovery:
         on_removed: Callable[[Removed], None],
         on_newer: Callable[[], None],
         on_call: Callable[[], None],
+        on_answer: Callable[[PeerLink], None],
         histories: Histories,
         lead: Lead | None,
         run_id: int = 0,
@@ -157,6 +160,7 @@ class Discovery:
         self._on_removed = on_removed
         self._on_newer = on_newer
         self._on_call = on_call
+        self._on_answer = on_answer
         self._histories = histories
         self._lead = lead
         self._tls = tls
@@ -267,7 +271,11 @@ class Discovery:
         """
         if roster.cluster_id != self._own().cluster_id:
             return
-        if roster.to_clone:
+        is_foreign = is_stranger(roster.claim, founder_of(self._histories.claim(is_short=True)))
+        is_called = roster.sender in (0, link.node)  # Releases before 0.5 do not name themselves.
+        if is_foreign and not is_called:
+            return
+        if roster.to_clone and not is_foreign:
             self._histories.cloned(link.name)
         if self._node_id in roster.table.removed and (removed := self._histories.removal(link.name, roster.claim)):
             self._on_removed(removed)
@@ -278,6 +286,8 @@ class Discovery:
         else:
             if not link.is_connected:
                 self._histories.answered(link.node, roster.claim)
+                if is_called and not roster.to_clone:
+                    self._on_answer(link)
             if self._is_news(roster) and (self._newer is None or roster.index > self._newer.index):
                 self._newer = roster
                 self._on_newer()
@@ -303,7 +313,7 @@ class Discovery:
     async def _serve_meet(self, theirs: peer_pb2.Roster, _call: Call) -> peer_pb2.Roster:
         link = next((one for one in self._links() if one.node == theirs.sender), None)
         if link is not None and link.is_connected and link.run_id != theirs.run_id:
-            return await self._answer_second_run(link, theirs.run_id)
+            return await self._answer_second_run(link, theirs)
         if theirs.cluster_id:
             if len(theirs.table.members) <= ROSTER_MEMBERS_MAX:
                 self._histories.missed(theirs)
@@ -312,11 +322,11 @@ class Discovery:
             self._note_unverified(theirs)
         return self._with_claim()
 
-    async def _answer_second_run(self, link: PeerLink, run_id: int) -> peer_pb2.Roster:
+    async def _answer_second_run(self, link: PeerLink, theirs: peer_pb2.Roster) -> peer_pb2.Roster:
         """Answer a caller while another run of its member is connected. The caller's table is not used."""
-        found = await ask_member(link, self._own().cluster_id, self._tls, DOUBT_S)
+        found = await ask_member(link, self._own().cluster_id, self._tls, DOUBT_S, founder_of(theirs.claim))
         roster = self._with_claim()
-        roster.to_clone = found is not None and found.run_id != run_id
+        roster.to_clone = found is not None and found.run_id != theirs.run_id
         return roster
 
     async def _serve_change(self, request: peer_pb2.ChangeMembersRequest, call: Call) -> peer_pb2.ChangeMembersResponse:

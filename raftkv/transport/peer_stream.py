@@ -58,7 +58,6 @@ class PeerStream(Served):
 
     __slots__ = (
         "_error",
-        "_is_dialed",
         "_is_open",
         "_messages",
         "_on_incomplete",
@@ -68,6 +67,7 @@ class PeerStream(Served):
         "_wakeup",
         "abort_connection",
         "ended",
+        "is_dialed",
         "received_bytes",
         "sent_bytes",
         "socket",
@@ -80,7 +80,7 @@ class PeerStream(Served):
         self.socket: Any = None
         self.abort_connection: Callable[[], None]
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._is_dialed = is_dialed
+        self.is_dialed = is_dialed
         self._is_open = not is_dialed
         self._messages = Messages(HELLO_BYTES_MAX if is_dialed else MESSAGE_BYTES_MAX)
         self._received: deque[bytes] = deque()
@@ -203,7 +203,7 @@ class PeerStream(Served):
         self._end(why)
 
     def close(self, why: str = CLOSED) -> None:
-        if self._is_dialed:
+        if self.is_dialed:
             self._send_last(TRAILERS_OK)
         else:
             self.carrier.reset(self, ErrorCode.CANCEL)

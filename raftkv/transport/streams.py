@@ -106,6 +106,8 @@ class Streams:
         wait_s = REDIAL_S
         said = ""
         while self._links.get(link.node) is link:
+            if link.stream is not None:  # The peer has opened it.
+                await asyncio.wait([link.stream.ended])
             redial = self._redial_signal
             try:
                 await self._dial(link)
@@ -152,7 +154,8 @@ class Streams:
                 # Wait a moment before the connection is closed, so that the peer can receive the refusal.
                 await asyncio.wait([stream.ended], timeout=HELLO_WAIT_S)
                 raise
-            await self._run(link, stream, first.hello)
+            if self._node_id < link.node or not link.is_connected:  # Of two streams, that of the smaller ID stays.
+                await self._run(link, stream, first.hello)
         except TimeoutError:
             raise NotConnected("no Hello was received") from None
         finally:
@@ -200,7 +203,9 @@ class Streams:
     async def admit(self, hello: peer_pb2.Hello, *, is_stream: bool = False) -> None:
         """Check a caller, and record its data. Raises PeerError if it is refused."""
         self._handshake.check(hello, known=self._links)
-        await self._clones.check(self._links[hello.sender], hello, is_stream=is_stream)
+        link = self._links[hello.sender]
+        replaces_call_back = link.node < self._node_id and link.stream is not None and not link.stream.is_dialed
+        await self._clones.check(link, hello, is_stream=is_stream and not replaces_call_back)
         await self._handshake.record_identity(hello)
         # Check the peer again, because members might have been added or removed since the first check.
         self._handshake.check(hello, known=self._links)
@@ -215,13 +220,20 @@ class Streams:
             return
         if self._histories.is_known(hello):
             self._histories.diverged(link.node, hello.claim, why)
-        elif self._node_id > link.node and not link.is_connected and link.node not in self._calling_back:
-            self._calling_back.add(link.node)
-            self._start(self._call_back(link), f"raftkv-call-back-{link.name}")
+        else:
+            self.call_back(link, 0.0)
 
-    async def _call_back(self, link: PeerLink) -> None:
+    def call_back(self, link: PeerLink, after_s: float) -> None:
+        """Open a stream to a peer with a smaller ID, unless that peer opens one within `after_s`."""
+        if self._node_id > link.node and not link.is_connected and link.node not in self._calling_back:
+            self._calling_back.add(link.node)
+            self._start(self._call_back(link, after_s), f"raftkv-call-back-{link.name}")
+
+    async def _call_back(self, link: PeerLink, after_s: float) -> None:
         try:
-            await self._dial(link)
+            await asyncio.sleep(after_s)
+            if not link.is_connected and self._links.get(link.node) is link:
+                await self._dial(link)
         except PeerError as error:
             log.debug("%s was called back: %s", link.name, error)
         finally:

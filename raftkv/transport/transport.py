@@ -47,6 +47,8 @@ log = logging.getLogger("raftkv.transport")
 
 DIAL_WAIT_MAX_S = 10.0
 """In a longer attempt to connect, TCP would pause so long that a peer that has returned would be found late."""
+CALL_BACK_AFTER_S = 0.5
+"""Time for a peer with a smaller ID to connect after it has answered. Its name server might have an old address."""
 CANCEL_AGAIN_S = 0.1
 DISCONNECT_AFTER_S = 0.5
 DISCONNECT_WAIT_S = 0.5
@@ -116,6 +118,7 @@ class PeerTransport:
             on_removed=report,
             on_newer=lambda: self.set_peers(self._members),
             on_call=lambda: self._streams.redial_now(),
+            on_answer=lambda link: self._streams.call_back(link, CALL_BACK_AFTER_S),
             histories=histories,
             lead=lead,
             run_id=own_hello.run_id,

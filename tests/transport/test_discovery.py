@@ -395,6 +395,7 @@ async def test_an_answer_from_an_unverified_address_stays_unverified(monkeypatch
         on_removed=told_by.append,
         on_newer=lambda: None,
         on_call=lambda: None,
+        on_answer=lambda _: None,
         histories=OneHistory(),
         lead=None,
     ).ask(link)
@@ -415,6 +416,7 @@ async def test_a_node_that_cannot_reach_the_leader_uses_a_newer_table_despite_a_
         on_removed=lambda _: None,
         on_newer=lambda: None,
         on_call=lambda: None,
+        on_answer=lambda _: None,
         histories=OneHistory(),
         lead=None,
     )
