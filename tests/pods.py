@@ -42,6 +42,7 @@ class Pods:
             self.volume(number).mkdir(exist_ok=True)
             variables = {one["name"]: one["value"] for one in self._container["env"] if "value" in one} | {
                 "POD": f"raftkv-{number}",
+                "NAMESPACE": "shop",
                 "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
                 "PYTHONPATH": str(MANIFEST.parents[2]),
                 "RAFTKV_DATA_DIR": str(self.volume(number) / "data"),
@@ -93,7 +94,10 @@ def scale(pods: Pods) -> None:
 
 def main(directory: Path) -> None:
     hosts = directory / "hosts"
-    names = [f"{Pods.address(number)} raftkv-{number}.raftkv-peers" for number in range(PODS)]
+    names = [
+        f"{Pods.address(number)} raftkv-{number}.raftkv-peers raftkv-{number}.raftkv-peers.shop.svc"
+        for number in range(PODS)
+    ]
     hosts.write_text("\n".join(["127.0.0.1 localhost", *names, ""]))
     subprocess.run(["mount", "--bind", str(hosts), "/etc/hosts"], check=True)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)

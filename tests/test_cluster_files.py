@@ -100,7 +100,11 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 
     def start(number: int) -> ServerConfig:
         variables = {one["name"]: one["value"] for one in container["env"] if "value" in one}
-        variables |= {"POD": f"raftkv-{number}", "RAFTKV_DATA_DIR": str(tmp_path / f"data{number}")}
+        variables |= {
+            "POD": f"raftkv-{number}",
+            "NAMESPACE": "shop",
+            "RAFTKV_DATA_DIR": str(tmp_path / f"data{number}"),
+        }
         path = f"{program.parent}:{os.environ['PATH']}"
         done = subprocess.run(
             [*container["command"], *container["args"]], env=variables | {"PATH": path}, capture_output=True, text=True
@@ -126,6 +130,10 @@ def test_a_later_pod_joins_under_its_own_host_name(pod: Any) -> None:
 
     assert config.peer_urls == ("http://raftkv-3.raftkv-peers:2380",)
     assert not config.initial_cluster
+
+
+def test_pods_advertise_names_that_other_namespaces_can_resolve(pod):
+    assert pod(1).client_urls == ("http://raftkv-1.raftkv-peers.shop.svc:2379",)
 
 
 def require_namespaces() -> None:

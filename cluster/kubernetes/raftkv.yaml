@@ -1,4 +1,5 @@
 # Three members that keep their data and their names: kubectl apply -f cluster/kubernetes/raftkv.yaml
+# Only before the first installation: kubectl create configmap raftkv-token --from-literal token=A_UNIQUE_NAME
 # Clients: raftkv:2379. To add members, raise `replicas`. FIRST_MEMBERS stays as it is.
 apiVersion: v1
 kind: Service
@@ -74,11 +75,17 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # Tells installations apart. It must never change: a pod that loses its volume finds its cluster by it.
+            - name: RAFTKV_INITIAL_CLUSTER_TOKEN
+              valueFrom: {configMapKeyRef: {name: raftkv-token, key: token, optional: true}}
             - {name: FIRST_MEMBERS, value: "3"}
             - {name: RAFTKV_DATA_DIR, value: /var/lib/raftkv/data}
             - {name: RAFTKV_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
             - {name: RAFTKV_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
             - {name: RAFTKV_AUTO_COMPACTION_RETENTION, value: "24"}
+            - {name: RAFTKV_LIMIT_HISTORY, value: "true"}
           command: [/bin/sh, -ec]
           args:
             - |
@@ -94,7 +101,8 @@ spec:
               else
                 set -- --join "$endpoints"
               fi
-              exec raftkv serve --name "$POD" --initial-advertise-peer-urls "http://$POD.raftkv-peers:2380" "$@"
+              exec raftkv serve --name "$POD" --initial-advertise-peer-urls "http://$POD.raftkv-peers:2380" \
+                --advertise-client-urls "http://$POD.raftkv-peers.$NAMESPACE.svc:2379" "$@"
           ports:
             - {name: clients, containerPort: 2379}
             - {name: peers, containerPort: 2380}

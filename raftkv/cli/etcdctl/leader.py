@@ -54,6 +54,10 @@ def move_leader(settings: Settings, arguments: tuple[str, ...], successor: str |
     statuses = statuses_of(settings, members)
     leader = next((one for one in statuses if _leads(one)), None)
     if leader is None:
+        reported = {one.response.leader for one in statuses} - {one.response.header.member_id for one in statuses}
+        if missing := next((member for member in members if member.ID in reported), None):
+            urls = ",".join(missing.clientURLs)
+            raise Failure(f"the leader {missing.name} does not answer at {urls}; add its address to --endpoints")
         raise Failure("the cluster has no leader; try again in a moment")
     wanted = id_of(successor, members) if successor else most_up_to_date(statuses)
     with caller_of(settings, [leader.endpoint]) as caller:
