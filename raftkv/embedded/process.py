@@ -207,7 +207,7 @@ class _Member:
             others = [
                 group.create_task(one)
                 for one in (
-                    self._announce_and_back_up(server.node),
+                    self._announce_and_back_up(server),
                     *([self._publish_address(server.node)] if self._others else []),
                     self._lead_for_workers(server.node),
                 )
@@ -219,15 +219,16 @@ class _Member:
             for task in (*endings, *others):
                 task.cancel()
 
-    async def _announce_and_back_up(self, node: Node) -> None:
-        await self._announce(node)
+    async def _announce_and_back_up(self, server: Server) -> None:
+        await self._announce(server)
         if self._settings.backup:
             await keep_backup(self._home, self._settings.backup, self._attendance.tell_backup)
 
-    async def _announce(self, node: Node) -> None:
+    async def _announce(self, server: Server) -> None:
         """Tell the workers that the node is ready. The node is ready when a majority of the members answers and, with
         several hosts, when each write is stored on more than one host.
         """
+        node = server.node
         while not node.stopped.done():
             try:
                 table = await node.read(lambda machine: machine.records.table, timeout_s=ANSWER_S)
@@ -240,6 +241,8 @@ class _Member:
                 voters, needed = len(node.raft.membership.voters), majority(len(self._settings.hosts) or 1)
                 # With a tie-breaker, one of two hosts can continue alone when the other host is lost.
                 if voters >= needed or (self._had_data and table.tie_breaker is not None):
+                    if table.tie_breaker is not None:  # The other host of a pair might be restarted next.
+                        await server.wait_until_ready()
                     await _wait_for_expiry(node)
                     await asyncio.to_thread(mark_ready, self._home)
                     self._attendance.tell("ready", name=self._config.name, version=__version__)

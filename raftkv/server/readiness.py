@@ -20,16 +20,29 @@ READ_AGAIN_S = 0.1
 
 async def wait_until_ready(node: Node, publishing: asyncio.Future[None], versions: ClusterVersion) -> None:
     """Wait until the member is ready, or has stopped. `publishing` writes its URLs to the member table."""
-    own = node.raft.node_id
-    awaits_vote = not await voters_kept(node) and has_promised_vote(own)
+    voters = await voters_kept(node)
     await versions.wait_for_first_raise()  # Until then, a new cluster refuses long keys.
     now = asyncio.get_running_loop().time
     end = now() + ANNOUNCE_S
     while not node.stopped.done() and now() < end:
-        is_learner = any(member.isLearner for member in node.members if own == member.ID)
-        if publishing.done() and not (awaits_vote and is_learner):
+        if publishing.done() and not awaits_vote(node, voters):
             return
         await asyncio.wait([node.stopped], timeout=ANNOUNCE_LOOK_S)
+
+
+def awaits_vote(node: Node, voters: int) -> bool:
+    """Whether this member is a learner that the leader will promote. Until then, the next member must not stop.
+
+    `voters` is the number of voters that the cluster keeps, or 0.
+    """
+    own, membership = node.raft.node_id, node.raft.membership
+    if membership.is_voter(own) and not any(member.isLearner for member in node.members if own == member.ID):
+        return membership.is_joint and own not in membership.outgoing_voters
+    if not voters:
+        return has_promised_vote(own)
+    # With a tie-breaker, two sites keep equal numbers of voters, so only the second voter is certain.
+    certain = voters if node.raft.tie_breaker is None else min(voters, 2)
+    return len(membership.voters) < certain or membership.is_voter(own)
 
 
 async def voters_kept(node: Node) -> int:

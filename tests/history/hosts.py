@@ -46,15 +46,15 @@ class Hosts:
                 *("--listen-peer-urls", self.peer_urls[number], *flags),
             )
 
-    def up(self, numbers: int | tuple[int, ...], *flags: str) -> None:
+    def up(self, numbers: int | tuple[int, ...], *flags: str, probe: str = "health") -> None:
         self.start(numbers, *flags)
         for number in (numbers,) if isinstance(numbers, int) else numbers:
-            wait_for(lambda number=number: self.is_healthy(number))
+            wait_for(lambda number=number: self.is_healthy(number, probe))
 
-    def is_healthy(self, number: int) -> bool:
+    def is_healthy(self, number: int, probe: str = "health") -> bool:
         assert self.nodes[number].is_alive, self.nodes[number].lines[-5:]
         try:
-            with urllib.request.urlopen(f"{self.client_urls[number]}/health", timeout=2):
+            with urllib.request.urlopen(f"{self.client_urls[number]}/{probe}", timeout=2):
                 return True
         except OSError:
             return False

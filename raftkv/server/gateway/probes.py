@@ -18,6 +18,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.server import Sources
 from raftkv.server.background.corruption import binding
 from raftkv.server.gateway.reply import Reply, plain
+from raftkv.server.readiness import awaits_vote
 from raftkv.version import ETCD_API_VERSION, __version__
 
 HEALTH_TIMEOUT_S = 1.0
@@ -117,10 +118,10 @@ class Probes:
 
     async def _non_learner(self) -> None:
         """Fail on a learner, as in etcd, unless the cluster has a setting for the number of voters. With that setting,
-        learners are spares, which serve all requests and might never be promoted.
+        learners are spares, which serve all requests, and are ready unless the cluster waits for their vote.
         """
-        raft = self._node.raft
-        if raft.node_id in raft.membership.learners and not self._sources.machine.records.settings.voters:
+        raft, voters = self._node.raft, self._sources.machine.records.settings.voters
+        if awaits_vote(self._node, voters) if voters else raft.node_id in raft.membership.learners:
             raise RequestError(NOT_FOR_LEARNERS)
 
 
