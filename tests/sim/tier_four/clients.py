@@ -76,7 +76,14 @@ class Clients:
         self._excused_until = max(self._excused_until, self._now() + seconds)
 
     def _excuse_first_burst(self) -> None:
-        """No member can know that the leader's link is narrow as long as it carries the load."""
+        """No member can know that the leader's link is narrow as long as it carries the load.
+
+        In seed 227, the leader receives at 100 kbit/s, and uses three quarters of that for five seconds. A burst of a
+        quarter of a second then exceeds the link, and delays a read by more than `REQUEST_S`. Followers object only
+        after two election timeouts of late messages (`leader_link`), because a hiccup looks the same until then. To
+        notice it before, they would have to fill the links of healthy leaders with probes. `docs/limits.md` states
+        this limit. Only one burst is excused, and only at a leader with such a link.
+        """
         if (leader := self._cluster.leader()) in self.narrow:
             self.narrow.remove(leader)
             self.excuse(FAILOVER_S)
