@@ -34,7 +34,7 @@ from tests.sim.tiers import TIERS, Failure, run_seed
 RESULTS = Path(__file__).parent / "results"
 PROGRESS_INTERVAL_S = 5.0
 FAILURES_SHOWN_MAX = 20
-SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2}
+SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2}
 TOTALS = ("events", "terms_led", "committed", "acknowledged", "reads", "changes", "installs", "takeovers")
 
 
@@ -139,7 +139,7 @@ def main() -> int:
         type=int,
         choices=sorted(TIERS),
         default=1,
-        help="1: bare cores; 2: whole nodes; 3: their infrastructure; 4: a sick minority",
+        help="1: bare cores; 2: whole nodes; 3: their infrastructure; 4: a sick minority; 5: TTLs; 6: hiccups",
     )
     parser.add_argument("--seeds", type=int, default=1000, help="how many (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first one (default: %(default)s)")

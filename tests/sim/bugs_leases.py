@@ -4,6 +4,10 @@
 
 from __future__ import annotations
 
+import math
+
+from raftkv.node import lease_clock
+from raftkv.node.store_time import StoreTime, _by_wall_clocks_ms
 from raftkv.state.lease import commands
 from raftkv.state.lease.clock import LEAD_MAX_MS, Advance, ClockView, LeaderClock
 from raftkv.state.mvcc.leases import Leases
@@ -49,3 +53,36 @@ def renewal_is_answered_and_forgotten(plant: Planter) -> None:
 
     original = Leases.put
     plant(Leases, "put", put)
+
+
+class StoreTimeOfRelease05:
+    def __init__(self, _node: int) -> None:
+        self.ahead_ms, self.last_ms, self.proposed_ms = None, 0, 0
+
+    def applied(self, view, uptime_ms, _clock_ms, *, is_of_leader) -> None:
+        if view.wall_ms not in (0, self.last_ms) and (self.ahead_ms is not None or is_of_leader):
+            self.last_ms = view.wall_ms
+            if view.wall_ms != self.proposed_ms:
+                self.ahead_ms = view.wall_ms - uptime_ms
+
+    def propose(self, view, uptime_ms, clocks_ms, membership) -> int:
+        if self.ahead_ms is None:
+            self.ahead_ms = max(view.wall_ms, _by_wall_clocks_ms(view, clocks_ms, membership)) - uptime_ms
+        self.proposed_ms = max(1, view.wall_ms, self.ahead_ms + uptime_ms)
+        return self.proposed_ms
+
+
+@bug(0, tier=5, seed=13)
+def an_old_time_in_the_log_counts_as_the_present(plant: Planter) -> None:
+    plant(lease_clock, "StoreTime", StoreTimeOfRelease05)
+
+
+@bug(0, tier=5, seed=19, is_rare=True)
+def every_new_leader_trusts_the_wall_clocks(plant: Planter) -> None:
+    original = StoreTime.propose
+
+    def propose(self: StoreTime, *arguments) -> int:
+        self._most_ms = math.inf
+        return original(self, *arguments)
+
+    plant(StoreTime, "propose", propose)

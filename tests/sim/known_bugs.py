@@ -20,6 +20,7 @@ from __future__ import annotations
 from tests.sim import (
     bugs_elections,
     bugs_fitness,
+    bugs_hiccups,
     bugs_history,
     bugs_leases,
     bugs_log,
@@ -36,6 +37,7 @@ __all__ = [
     "KnownBug",
     "bugs_elections",
     "bugs_fitness",
+    "bugs_hiccups",
     "bugs_history",
     "bugs_leases",
     "bugs_log",

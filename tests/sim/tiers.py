@@ -9,8 +9,10 @@ from dataclasses import dataclass
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result, Scenario
 from tests.sim.schedule import Schedule
+from tests.sim.tier_five.run import Run as TimeRun
 from tests.sim.tier_four.run import Run as MinorityRun
 from tests.sim.tier_one.run import Run as CoreRun
+from tests.sim.tier_six.run import Run as HiccupRun
 from tests.sim.tier_three.run import Run as InfrastructureRun
 from tests.sim.tier_two.run import Run as NodeRun
 
@@ -19,6 +21,8 @@ TIERS: dict[int, Callable[..., Scenario | InfrastructureRun]] = {
     2: NodeRun,
     3: InfrastructureRun,
     4: MinorityRun,
+    5: TimeRun,
+    6: HiccupRun,
 }
 EVERYTHING = Schedule()
 

@@ -72,12 +72,12 @@ class Socket(asyncio.Transport):
         if len(self._unsent) == 1:
             self._network.world.after(self._network.delay(), self._deliver)
 
-    def _deliver(self) -> None:
+    def _deliver(self, lost: int = 0) -> None:
         other = self.other
         has_power = not other._process.is_dead or other._process.host not in self._network.without_power
         if self._network.is_cut(self._process.host, other._process.host) or not has_power:
             if not (self._is_closing and other.is_closing()):
-                self._network.world.after(RETRANSMIT, self._deliver)
+                self._network.world.after(self._network.retransmit_delay(lost), self._deliver, lost + 1)
         elif other.is_closing():
             self.close(is_silent=True)  # The other host answers with a reset.
         else:
@@ -136,6 +136,9 @@ class Network(VirtualLoop):
 
     def delay(self) -> int:
         return self.world.about(MS)
+
+    def retransmit_delay(self, _lost: int) -> int:
+        return RETRANSMIT
 
     def sync_delay(self) -> int:
         return self.world.about(2 * MS)

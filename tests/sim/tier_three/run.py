@@ -32,6 +32,7 @@ class Run:
     network_type = Network
     layouts = LAYOUTS
     mild = MILD
+    run_max = RUN_MAX
 
     def __init__(self, seed: int, *, trace: list[str] | None = None, schedule: Schedule | None = None) -> None:
         self.seed = seed
@@ -50,7 +51,7 @@ class Run:
             with self._faked(), self._watched_rebuilds():
                 script, clients = network.create_task(self._script()), network.create_task(self._load())
                 try:
-                    world.run_until(RUN_MAX, lambda: script.done() or checks.violation is not None)
+                    world.run_until(self.run_max, lambda: script.done() or checks.violation is not None)
                     violation, is_done = checks.violation, script.done()
                 finally:
                     self._end(script, clients)
