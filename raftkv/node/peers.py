@@ -88,6 +88,10 @@ class Peers:
         self._objectors: set[NodeId] = set()
         """The peers that object to this node as the leader of `_led_term`, or did so at the end of that term."""
         self._led_term = 0
+        self._choice = (NO_NODE, 0)
+        """The last target that an operator has named for a transfer, and the term in which it would lead."""
+        self._chosen_s: float | None = None
+        """If an operator has chosen the leader, the round trip to it at that time."""
         self._electing_s = self._unused_s = self._condition_at = 0.0
         self._condition: PeerCondition | None = None
         self._last_term = raft.last_term
@@ -101,6 +105,7 @@ class Peers:
         if is_new:
             self._former_leaders.replaced(self._leader)
             self._leader, self._leader_term = raft.leader, raft.term
+            self._chosen_s = None
             link.follow(raft.leader)
             if raft.leader == raft.node_id:
                 self._led_term, self._objectors = raft.term, set()
@@ -113,11 +118,27 @@ class Peers:
         for node in self._former_leaders.tick(passed_s):
             self._transport.reset(node, "the replaced leader did not confirm the new term")
 
+    def choose(self, target: NodeId) -> None:
+        """Record that an operator transfers leadership to `target`."""
+        if self._raft.leader == self._raft.node_id != target:
+            self._choice = (target, self._raft.term + 1)
+
+    def _accept_choice(self) -> None:
+        """Each member that learns of the choice reports it, so that it outlasts the restart of the former leader."""
+        leader, term = self._leader, self._leader_term
+        if self._choice == (leader, term) or any(
+            one.is_chosen and one.term == term for one in self._table.conditions()
+        ):
+            self._chosen_s = max(self._table[leader].round_trip_s, self._transport.tcp_round_trip_s(leader))
+            self._leader_link.follow(leader, self._chosen_s)
+
     def _judge_leader(self, passed_s: float) -> None:
         """A voter that has lost its leader takes part, too, because the others might need it for their quorum."""
         raft, link = self._raft, self._leader_link
         is_current = raft.term == self._leader_term and self._leader not in (NO_NODE, raft.node_id)
         if is_current and raft.node_id in raft.membership.voters:
+            if self._chosen_s is None:
+                self._accept_choice()
             strain = self._table[self._leader].strain
             is_used = self._unused_s < USED_S
             link.tick(passed_s, self._table.round_trips_s(), is_used=is_used, strain=strain, is_lost=not raft.leader)
@@ -134,7 +155,8 @@ class Peers:
         if not is_urgent and self._now() - self._condition_at < CONDITION_EVERY_S:
             return
         wait_s, speed = round(load.waits.reported_wait_s, 1), load.pacer.speed if load.pacer.backlog_s else 0.0
-        condition = PeerCondition(raft.node_id, raft.term, raft.commit_index, wait_s, objects, speed)
+        is_chosen = self._chosen_s is not None and raft.term == self._leader_term
+        condition = PeerCondition(raft.node_id, raft.term, raft.commit_index, wait_s, objects, speed, is_chosen)
         if condition != last:
             self._condition, self._condition_at = condition, self._now()
             self._transport.send_condition(condition)
@@ -207,7 +229,7 @@ class Peers:
 
     def _stream_changed(self, node: NodeId) -> None:
         if node == self._leader:
-            self._leader_link.follow(node)
+            self._leader_link.follow(node, self._chosen_s or 0.0)
         self._follow_round_trips()
         if node == self._raft.leader:
             self._requests.retry_unresolved()  # Requests are lost while there is no stream.

@@ -142,18 +142,20 @@ class Profile(_message.Message):
     def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ...) -> None: ...
 
 class Condition(_message.Message):
-    __slots__ = ("term", "commit_index", "wait_s", "objects", "speed")
+    __slots__ = ("term", "commit_index", "wait_s", "objects", "speed", "is_chosen")
     TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     WAIT_S_FIELD_NUMBER: _ClassVar[int]
     OBJECTS_FIELD_NUMBER: _ClassVar[int]
     SPEED_FIELD_NUMBER: _ClassVar[int]
+    IS_CHOSEN_FIELD_NUMBER: _ClassVar[int]
     term: int
     commit_index: int
     wait_s: float
     objects: bool
     speed: float
-    def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., wait_s: _Optional[float] = ..., objects: _Optional[bool] = ..., speed: _Optional[float] = ...) -> None: ...
+    is_chosen: bool
+    def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., wait_s: _Optional[float] = ..., objects: _Optional[bool] = ..., speed: _Optional[float] = ..., is_chosen: _Optional[bool] = ...) -> None: ...
 
 class Load(_message.Message):
     __slots__ = ("backlog_ms", "strain_percent", "member", "applying_ms")

@@ -90,6 +90,7 @@ class PeerCondition:
     wait_s: float = 0.0
     objects: bool = False
     speed: float = 0.0
+    is_chosen: bool = False
 
 
 @immutable

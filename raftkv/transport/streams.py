@@ -335,7 +335,9 @@ class Streams:
             link.profile, link.profile_at = frame.profile, asyncio.get_running_loop().time()
         if frame.HasField("condition"):
             its = frame.condition
-            self._report(PeerCondition(link.node, its.term, its.commit_index, its.wait_s, its.objects, its.speed))
+            self._report(
+                PeerCondition(link.node, its.term, its.commit_index, its.wait_s, its.objects, its.speed, its.is_chosen)
+            )
         if frame.HasField("load"):
             load = frame.load
             backlog_s, applying_s = load.backlog_ms / 1000, load.applying_ms / 1000

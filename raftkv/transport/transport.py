@@ -210,7 +210,12 @@ class PeerTransport:
     def send_condition(self, own: PeerCondition) -> None:
         """Like `send_load`."""
         condition = peer_pb2.Condition(
-            term=own.term, commit_index=own.commit_index, wait_s=own.wait_s, objects=own.objects, speed=own.speed
+            term=own.term,
+            commit_index=own.commit_index,
+            wait_s=own.wait_s,
+            objects=own.objects,
+            speed=own.speed,
+            is_chosen=own.is_chosen,
         )
         self._send_to_all(peer_pb2.Frame(condition=condition))
 

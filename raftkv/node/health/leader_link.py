@@ -8,7 +8,8 @@ The links between followers are idle, so only a *trial* with padded pings shows 
 leader's. If all links are slow, the trial fails, and the leader stays.
 
 A *distant* leader causes a trial, too, although its messages are not late. TCP must confirm such a short delay, because
-a busy leader answers pings just as slowly, and another one would be as busy.
+a busy leader answers pings just as slowly, and another one would be as busy. If an operator has chosen the leader, its
+distance at that time does not count.
 
 An objection alone has no effect. If a quorum objects, its members ignore the leader, and elect another one (`peers`).
 The leader takes no part, because its messages might wait in a queue for many seconds. For Raft, this is a loss of
@@ -37,6 +38,7 @@ BUSY_DELAY_S: Final = 0.5
 DISTANT_PINGS: Final = 4
 DISTANT_SHARE: Final = 1 / 6
 """The leader is distant if `DISTANT_PINGS` in a row take this share of an election timeout, and at least `REMOTE_S`."""
+CHOSEN_MARGIN: Final = 1.5
 BETTER: Final = 3.0
 TRIAL_S: Final = 0.05
 TRIAL_ROUND_TRIPS: Final = 4
@@ -66,8 +68,9 @@ class LeaderLink:
         self._truce_s = TRUCE_S
         self.follow(NO_NODE)
 
-    def follow(self, leader: NodeId) -> None:
-        """Begin anew, with another leader, term or stream."""
+    def follow(self, leader: NodeId, chosen_s: float = 0.0) -> None:
+        """Begin anew, with another leader, term or stream. `chosen_s` is a round trip that an operator accepts."""
+        self._accepted_s = CHOSEN_MARGIN * chosen_s if chosen_s > REMOTE_S else 0.0
         self._leader = leader
         self._ping_s: float | None = None
         """Age of the unanswered ping, without the stalls of this node."""
@@ -100,7 +103,7 @@ class LeaderLink:
         `is_lost` means that this node has stopped waiting for it.
         """
         now, leader = self._now(), self._leader
-        limit_s = self._timeout_s / 2 + BUSY_DELAY_S * min(strain, 1.0)
+        limit_s = max(self._timeout_s / 2, self._accepted_s) + BUSY_DELAY_S * min(strain, 1.0)
         late_s = self._ping(passed_s, limit_s, is_used=is_used)
         if len(self._distances_s) == DISTANT_PINGS and not late_s:
             self._try_others(round_trips_s, self._rate(self._distant_since, limit_s), min(self._distances_s))
@@ -142,7 +145,7 @@ class LeaderLink:
         if leader != self._leader:
             return
         self._ping_s = None
-        near_s = max(REMOTE_S, DISTANT_SHARE * self._timeout_s)
+        near_s = max(REMOTE_S, DISTANT_SHARE * self._timeout_s, self._accepted_s)
         if took_s <= near_s or (tcp_s := self._transport.tcp_round_trip_s(leader)) <= near_s:
             self._distances_s.clear()
             return
