@@ -14,7 +14,7 @@ from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.lags import Lags
 from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.node.health.peer_table import PeerTable
-from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Serving, Trouble
+from raftkv.node.health.serving import Serving, Trouble
 from raftkv.node.health.waits import Waits
 from raftkv.node.health.watchdogs import HealthMonitor
 from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits, stragglers
@@ -107,7 +107,7 @@ class Load:
 
     def leader_known(self) -> None:
         """Serve without waiting for the next tick, unless this member has a trouble of its own."""
-        if self.serving.reason in ("", ISOLATED, NO_QUORUM):
+        if self.serving.is_cut_off or not self.serving.reason:
             self.serving.tick(0.0, Trouble(), has_leader=True)
 
     def snapshot_wanted(self, node: NodeId) -> None:
@@ -121,7 +121,7 @@ class Load:
         health = self._monitor.look(self._raft, apply_queued_index=apply_queued_index, loop_lag_s=loop_lag_s)
         if self._loop.time() < self._bad_link_until:
             health = Health(max(health.severity, Severity.SLOW), (*health.reasons, BAD_LINK))
-        if (reason := self.serving.reason) not in ("", ISOLATED, NO_QUORUM):  # The others might have failed instead.
+        if (reason := self.serving.reason) and not self.serving.is_cut_off:  # The others might have failed instead.
             effect = "it refuses requests" if self.serving.refusal else "its requests wait"
             health = Health(max(health.severity, Severity.SLOW), (*health.reasons, f"{effect}: {reason}"))
         self.health = health

@@ -54,6 +54,8 @@ STALLED_S: Final = 30.0
 """A unary call is ended if its client reads nothing of a long response for this time. TCP does not detect such a
 client, because its host acknowledges the data.
 """
+TOLD_CALLS: Final = 2
+"""The first calls of a connection are not redirected, so that a command such as etcdctl prints the cause."""
 _OK: Final = Envelope(HEADERS, TRAILERS_OK)
 _REFUSED: Final = HEADERS + trailers(Code.RESOURCE_EXHAUSTED, TOO_MANY_REQUESTS, Outcome.NOT_APPLIED)
 
@@ -379,7 +381,16 @@ class GrpcCall(Served):
 
     def fail(self, error: RequestError) -> None:
         """End the call with this error. The trailers also say whether a failed write might have been applied."""
-        self._end(trailers(error.code, error.message, error.outcome))
+        if error.code is Code.UNAVAILABLE and error.outcome is Outcome.NOT_APPLIED and self._is_redirected():
+            if self._timer is not None:
+                self._timer.cancel()
+            self.carrier.reset(self, ErrorCode.REFUSED_STREAM)
+        else:
+            self._end(trailers(error.code, error.message, error.outcome))
+
+    def _is_redirected(self) -> bool:
+        rpc, is_open = self._headers.rpc, not self.is_over and self.last_fields is None
+        return is_open and self.number > 2 * TOLD_CALLS and bool(rpc and rpc.redirects and rpc.redirects(self))
 
     def cut_off(self) -> None:
         """End the call immediately, because the node is shutting down."""

@@ -105,6 +105,8 @@ class Rpc:
         gathered: optional handler that executes most requests in batches, which is cheaper than `unary`, or than
             `streaming` for calls with one request.
         admit: takes the name of a connection, and returns False if a call must be refused unread because of overload.
+        redirects: returns whether a call that is UNAVAILABLE and was not applied should get REFUSED_STREAM instead of
+            the error. gRPC then repeats it once, at its next endpoint.
         message_bytes_max: maximum size of a gRPC request; None: the maximum of the port.
     """
 
@@ -116,4 +118,5 @@ class Rpc:
     streaming: Streaming | None = None
     raw: Raw | None = None
     admit: Callable[[str], bool] | None = None
+    redirects: Callable[[PendingCall], bool] | None = None
     message_bytes_max: int | None = None

@@ -7,7 +7,7 @@
        └──────────────────────────────────────┴─────── the cause has ended ────┘
 
 Most stalls end by themselves, and etcd's clients hand a refusal to their program. An impaired member therefore lets
-requests wait, and ends only the streams of clients that are known to open them again. Elections do not depend on this.
+requests wait, and sends away only the clients that are known to try again. Elections do not depend on this.
 """
 
 from __future__ import annotations
@@ -62,6 +62,10 @@ class Serving:
         return self._has_had_leader and not self.refusal and not is_withdrawn
 
     @property
+    def is_cut_off(self) -> bool:
+        return self.reason in (ISOLATED, NO_QUORUM)
+
+    @property
     def advice(self) -> str:
         """The error text that sends a client elsewhere; empty unless another member might be better. After `no leader`,
         etcd's client would give up its watches and leases instead of moving them.
@@ -87,7 +91,7 @@ class Serving:
         self.is_leaderless = self._leaderless_s >= self._leaderless_max_s
         self.reason, self.refusal = trouble.reason, ""
         if self.reason and (was_refusing or trouble.waited_s >= REFUSE_AFTER_S):
-            self.refusal = NO_LEADER if self.reason in (ISOLATED, NO_QUORUM) else self.advice
+            self.refusal = NO_LEADER if self.is_cut_off else self.advice
         if self.refusal and not was_refusing:
             log.warning("this member refuses requests, so that clients use another one: %s", self.reason)
         elif was_refusing and not self.refusal:

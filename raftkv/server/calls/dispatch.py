@@ -24,7 +24,7 @@ from raftkv.errors import (
     Unauthenticated,
     Unavailable,
 )
-from raftkv.net.grpc_messages import Metadata
+from raftkv.net.grpc_messages import GO_CLIENT_HEADER, Metadata
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import (
     BatchHandler,
@@ -119,7 +119,12 @@ class Services:
             if path in serve:
                 admit = self._admitting(counts) if path in REFUSABLE else None
                 self.rpcs[path] = Rpc(
-                    method=method, counts=counts, unary=self._unary(method, counts), gathered=gathered, admit=admit
+                    method=method,
+                    counts=counts,
+                    unary=self._unary(method, counts),
+                    gathered=gathered,
+                    admit=admit,
+                    redirects=self._redirects if path in REFUSABLE else None,
                 )
             elif path in streams:
                 streaming = self._streaming(streams[path], method, counts)
@@ -155,6 +160,14 @@ class Services:
             return False
 
         return admit
+
+    def _redirects(self, call: PendingCall) -> bool:
+        """Etcd's Go client uses its endpoints in turn, and repeats a refused read, but not a write."""
+        serving = self._serving
+        if serving.refusal == NO_LEADER and requires_leader(call):
+            return False
+        is_another_better = bool(serving.refusal and serving.advice) or serving.is_stopping or serving.is_data_wrong
+        return is_another_better and any(name == GO_CLIENT_HEADER for name, _ in call.metadata)
 
     def _unary(self, method: Method, counts: MethodCounts) -> Unary:
         serve, parse = self._serve[method.path], method.request_type.FromString

@@ -16,6 +16,7 @@ from typing import Any
 from raftkv import wire
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
+    NO_LEADER,
     REQUEST_TOO_LARGE,
     STOPPED,
     TOO_MANY_OPERATIONS,
@@ -103,6 +104,9 @@ class StoreService:
             self._asked_at = asyncio.get_running_loop().time()
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         request = _parse(raw)
+        # raftkv's client repeats the batch until its deadline, and then knows that nothing was applied.
+        if self._node.serving.is_cut_off and not any(command.range.serializable for command in request.commands):
+            raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
         if self._audit is None and self._limits.admits(len(raw), self._node) and plain_puts(request, raw) is not None:
             return await self._put_all(request, context)
         if not all(command.HasField("range") for command in request.commands):
@@ -156,6 +160,8 @@ class StoreService:
         """Open a client session, in which a write is applied only once, even if the client sends it several times."""
         if self._sends_away:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
+        if self._node.serving.is_cut_off:
+            raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
         request.salt = secrets.randbits(64)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 

@@ -583,3 +583,20 @@ def test_ended_watches_from_a_future_revision_are_forgotten(driver: Driver) -> N
         driver.hub.cancel(client.outbox, watch_id)
 
     assert len(client.outbox._later) < 200
+
+
+def test_only_a_watch_that_could_not_resume_gets_its_progress_before_the_end(driver: Driver) -> None:
+    client = driver.open()
+    driver.create(client, b"quiet")
+    driver.create(client, b"busy")
+    driver.create(client, b"later", start=100)
+    for _ in range(5):
+        driver.put(b"busy")
+    driver.settle(client)
+    assert not driver.hub.notify_unresumable(client.outbox)
+
+    driver.hub.compacted(5)
+
+    assert driver.hub.notify_unresumable(client.outbox)
+    sent = map(rpc_pb2.WatchResponse.FromString, iter(client.outbox.take, None))
+    assert [(one.watch_id, one.header.revision, len(one.events)) for one in sent] == [(0, 6, 0)]

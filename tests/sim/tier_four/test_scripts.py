@@ -1,0 +1,106 @@
+"""Single faults in virtual time, as clients of the affected member see them."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from raftkv.errors import PeerError
+from raftkv.node.health.waits import UNANSWERED
+from raftkv.node.requests.requests import HELD_READS_MAX
+from raftkv.pb import paths, rpc_pb2
+from raftkv.state.auth import NOBODY
+from tests.sim.tier_four.clients import Clients, dial_as_go_client
+from tests.sim.tier_four.run import Run
+from tests.sim.tier_three.cluster import Layout
+
+pytestmark = pytest.mark.long
+
+
+def play(script, members=3):
+    class Script(Run):
+        layouts = (Layout(members, members),)
+
+        async def _script(self):
+            cluster = self._cluster
+            await self._start_with_default_timeouts()
+            leader = cluster.leader()
+            follower = next(host for host in cluster.hosts if host is not leader)
+            clients = self._clients = Clients(cluster, [leader], 0)
+            await clients.spawn(script(cluster.network, clients, leader, follower))
+
+    Script(0).run()
+
+
+@pytest.mark.parametrize(("members", "round_trip_s"), [(3, 0.2), (5, 0.07)])
+def test_a_distant_leader_that_an_operator_has_chosen_stays_until_its_link_gets_worse(members, round_trip_s):
+    async def script(network, clients, leader, far):
+        async def leads_after_writes():
+            for _ in range(15):
+                await clients.ask(leader, paths.PUT, key=b"k")
+                await asyncio.sleep(0.2)
+            return leader.node.raft.leader == far.node.raft.node_id
+
+        network.hardware[far.address].round_trip_s = round_trip_s
+        await asyncio.sleep(5)
+        await clients.ask(leader, paths.MOVE_LEADER, targetID=far.node.raft.node_id)
+        assert await leads_after_writes()
+        network.hardware[far.address].round_trip_s = 0.6
+        assert not await leads_after_writes()
+
+    play(script, members)
+
+
+def test_a_quiet_watch_that_is_sent_away_can_resume_after_a_compaction():
+    async def script(network, clients, leader, follower):
+        with closing(await dial_as_go_client(follower, paths.WATCH)) as stream:
+            stream.send(rpc_pb2.WatchRequest(create_request={"key": b"quiet"}).SerializeToString())
+            await stream.receive()
+            for _ in range(3):
+                revision = (await clients.ask(leader, paths.PUT, key=b"k")).header.revision
+            await clients.ask(follower, paths.COMPACT, revision=revision)
+            network.cut.add(follower.address)
+            began = network.time()
+
+            assert rpc_pb2.WatchResponse.FromString(await stream.receive()).header.revision == revision
+            with pytest.raises(PeerError, match="use another member"):
+                await stream.receive()
+            assert 4 < network.time() - began < 5
+
+    play(script)
+
+
+def test_a_member_that_is_cut_off_holds_a_bounded_number_of_requests():
+    async def script(network, _clients, _leader, follower):
+        node, refused, admitted = follower.node, [], 0
+        network.cut.add(follower.address)
+        await asyncio.sleep(1)
+        for _ in range(20):
+            for _ in range(1000):
+                node.read_then(lambda _: None, refused.append, timeout_s=60)
+                if node.admission.admit("flood"):
+                    admitted += 1
+                    node.submit_then(b"", 1, lambda _: None, caller=NOBODY, timeout_s=60, connection="flood")
+            await asyncio.sleep(0.1)
+
+        assert not node.serving.refusal
+        assert len(refused) == 20_000 - HELD_READS_MAX
+        assert admitted < 10_000
+
+    play(script)
+
+
+def test_all_members_serve_directly_after_an_election_on_stalled_disks():
+    async def script(network, clients, leader, follower):
+        for hardware in network.hardware.values():
+            hardware.log_hangs_until = network.time() + 2
+        leader.crash(is_silent=True)
+        serving, reasons = follower.node.serving, set()
+        serving.subscribe(lambda: reasons.add(serving.reason))
+
+        await clients.ask(follower, paths.PUT, key=b"k")
+
+        assert serving.is_serving
+        assert UNANSWERED not in reasons
+
+    play(script)
