@@ -135,10 +135,12 @@ class ThreadWaiter:
         self._exception = exception
         self._lock.release()
 
-    def wait(self) -> Any:
-        """Sleep until the result arrives. Return the operation's result, or raise its exception."""
-        while not self._lock.acquire(timeout=SIGNALS_S):
-            pass
+    def sleep(self, timeout: float) -> bool:
+        """Sleep until the result arrives. Returns False if it has not after `timeout` seconds."""
+        return self._lock.acquire(timeout=timeout)
+
+    def result(self) -> Any:
+        """Return the result that has arrived, or raise its exception."""
         exception, self._exception = self._exception, None
         if exception is not None:
             try:

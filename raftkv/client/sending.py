@@ -100,7 +100,7 @@ class Sender:
         if endpoint is None:
             return await self.send(operation, timeout)
         seconds, address = self.seconds(timeout), self.access.address_of(endpoint)
-        return await self.run(lambda engine: engine.ask(operation, address, seconds))
+        return await self.run(lambda engine: engine.ask(operation, address, seconds), seconds)
 
     def write(
         self,
@@ -118,7 +118,7 @@ class Sender:
     async def _write_expiring(self, make: Callable[[int], Operation[T]], ttl: int, end: float) -> T:
         while True:
             lease = self.expiry.at_hand(ttl) or await self.run(
-                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), is_repeatable=True
+                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), _left_s(end), is_repeatable=True
             )
             try:
                 return await self.send(make(lease), _left_s(end))
@@ -160,7 +160,8 @@ class Sender:
         """Change a key with compare-and-swap; see `Counters.change`."""
         end = time.monotonic() + self.seconds(timeout)
         return await self.run(
-            lambda engine: self.counters.change(Place(engine, key, lease, reads_first), change, _left_s(end))
+            lambda engine: self.counters.change(Place(engine, key, lease, reads_first), change, _left_s(end)),
+            _left_s(end),
         )
 
     def has_compound_commands(self) -> bool:
@@ -174,10 +175,17 @@ class Sender:
         """Send a request without waiting for its result."""
         raise NotImplementedError
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = False) -> T:
+    async def run(
+        self,
+        work: Callable[[Engine], Coroutine[Any, Any, T]],
+        timeout: float | None = None,
+        *,
+        is_repeatable: bool = False,
+    ) -> T:
         """Run the coroutine that `work` creates on the client's event loop.
 
-        If a fork stops it, it runs again, provided that it had no effect or `is_repeatable` is set.
+        If a fork stops it, it runs again, provided that it had no effect or `is_repeatable` is set. For `timeout`, see
+        `Runner.run`.
         """
         raise NotImplementedError
 
@@ -207,7 +215,13 @@ class AsyncSender(Sender):
         task.add_done_callback(take_error)
         return task
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = False) -> T:
+    async def run(
+        self,
+        work: Callable[[Engine], Coroutine[Any, Any, T]],
+        timeout: float | None = None,
+        *,
+        is_repeatable: bool = False,
+    ) -> T:
         return await work(self.engine())
 
     def engine(self) -> Engine:
@@ -286,8 +300,14 @@ class BlockingSender(Sender):
     def begin(self, operation: Operation[T], seconds: float) -> Sent[T]:
         return _BlockingResult(self.runner.begin(operation, seconds))
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = False) -> T:
-        return self.runner.run_anew(work, is_repeatable=is_repeatable)
+    async def run(
+        self,
+        work: Callable[[Engine], Coroutine[Any, Any, T]],
+        timeout: float | None = None,
+        *,
+        is_repeatable: bool = False,
+    ) -> T:
+        return self.runner.run_anew(work, timeout, is_repeatable=is_repeatable)
 
 
 class _BlockingResult(Generic[T]):

@@ -152,7 +152,7 @@ class _Transaction:
                     if not expiry.forget(error) or has_own or time.monotonic() >= self._end:
                         raise
 
-        return await self._sender.run(send)
+        return await self._sender.run(send, self.left_s)
 
     async def read(self, key: bytes, revision: int) -> tuple[KeyValue | None, int]:
         """Read a key at `revision` (0: the current revision). Returns the item and the revision of the read."""
@@ -216,7 +216,7 @@ class _Transaction:
                 return await turn.take(caller, lambda: True)
 
         try:
-            self._turn = await self._sender.run(take, is_repeatable=True)
+            self._turn = await self._sender.run(take, self.left_s, is_repeatable=True)
         except TimeoutError:
             raise DeadlineExceeded(
                 "the deadline passed: this client's other transactions were still using these keys",

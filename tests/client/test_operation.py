@@ -8,6 +8,7 @@ from raftkv.client import calls
 from raftkv.client.operation import ThreadWaiter, batch_request
 from raftkv.client.transaction import OPERATIONS, TxnBuilder
 from raftkv.pb import rpc_pb2, store_pb2
+from tests.support import WAIT_S
 
 
 @pytest.mark.parametrize("size", [0, 1, 100, 110, 115, 120, 121, 122, 125, 126, 127, 128, 16_000, 16_400, 3_000_000])
@@ -46,7 +47,8 @@ def test_a_thread_sleeps_until_its_result_arrives() -> None:
     waiter = ThreadWaiter()
     threading.Timer(0.01, waiter.set_result, ["answer"]).start()
 
-    assert waiter.wait() == "answer"
+    assert waiter.sleep(WAIT_S)
+    assert waiter.result() == "answer"
     assert waiter.done()
 
 
@@ -55,4 +57,4 @@ def test_a_waiting_thread_gets_the_exception() -> None:
     waiter.set_exception(KeyError("gone"))
 
     with pytest.raises(KeyError):
-        waiter.wait()
+        waiter.result()

@@ -22,6 +22,7 @@ from raftkv.client import operation as client_operation
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.coordination.lease_validity import now as validity_clock
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
+from raftkv.client.threads import loop_calls
 from raftkv.client.threads import runner as client_runner
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.access import Access
@@ -37,7 +38,9 @@ LINGER_S = 0.2
 ASLEEP_S = 0.05
 """A waiting thread normally sleeps after this time. If it does not yet, it handles a signal anyway."""
 
-INTERRUPTED_FILES = {module.__file__ for module in (client_runner, client_operation, asyncio.base_events, threading)}
+INTERRUPTED_FILES = {
+    module.__file__ for module in (client_runner, loop_calls, client_operation, asyncio.base_events, threading)
+}
 """Without the files of callbacks for garbage-collected objects: exceptions raised there are ignored by Python."""
 
 
@@ -137,9 +140,9 @@ def test_a_watch_closed_while_it_starts_ends(monkeypatch: pytest.MonkeyPatch) ->
     watch = Watch(runner, cursor(revision=1), 60)
     run = runner.run
 
-    def close_and_run(work: Callable[[Engine], Any]) -> Any:
+    def close_and_run(work: Callable[[Engine], Any], timeout: float | None) -> Any:
         watch.close()
-        return run(work)
+        return run(work, timeout)
 
     monkeypatch.setattr(runner, "run", close_and_run)
     hearing = threading.Thread(target=list, args=(watch,), daemon=True)

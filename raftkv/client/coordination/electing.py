@@ -66,8 +66,7 @@ class AsyncElection(AsyncQueueMember):
         """
         caller = this_task()
         if self.leads(caller):
-            checked_wait(timeout)
-            await self.proclaim(value)
+            await self.proclaim(value, timeout=checked_wait(timeout))
             return
         await self.campaign_for(caller, value, timeout)
 
@@ -80,7 +79,7 @@ class AsyncElection(AsyncQueueMember):
         data = to_bytes(value, "value")
         await self._stand(data, checked_wait(timeout), f"not elected in {self.name!r}", caller=caller)
 
-    async def proclaim(self, value: Value) -> None:
+    async def proclaim(self, value: Value, *, timeout: float | None = None) -> None:
         """Change this leader's value.
 
         Raises:
@@ -90,20 +89,20 @@ class AsyncElection(AsyncQueueMember):
         if not self._is_ours:
             raise RuntimeError(self.NEVER_OURS)
         self.require()
-        await self._queue.set_value(self.hold.place, self._lease, to_bytes(value, "value"))
+        await self._queue.set_value(self.hold.place, self._lease, to_bytes(value, "value"), self.seconds(timeout))
 
-    async def resign(self) -> None:
+    async def resign(self, *, timeout: float | None = None) -> None:
         """Give up the leadership, so that the next candidate leads. Does nothing if this candidate does not lead.
 
         Raises:
             RequestError: no server has answered in time. The next candidate leads as soon as a server answers, or when
                 the lease expires.
         """
-        await self._release(self._timeout)
+        await self._release(self.seconds(timeout))
 
-    async def leader(self) -> KeyValue | None:
+    async def leader(self, *, timeout: float | None = None) -> KeyValue | None:
         """Return the leader's key with its value; None if there is no leader."""
-        _, leader = await self._queue.owner()
+        _, leader = await self._queue.owner(timeout=self.seconds(timeout))
         return leader
 
     def observe(self) -> AsyncObservation:
@@ -244,16 +243,18 @@ class Election(QueueMember[AsyncElection]):
     def campaign(self, value: Value, *, timeout: float | None = None) -> None:
         caller = threading.current_thread()
         if self._inner.leads(caller):
-            checked_wait(timeout)
-            self.proclaim(value)
+            self.proclaim(value, timeout=checked_wait(timeout))
             return
-        self._stand(lambda: self._inner.campaign_for(caller, value, timeout))
+        self._stand(lambda left_s: self._inner.campaign_for(caller, value, left_s), timeout)
 
     @described_by(AsyncElection.proclaim)
-    def proclaim(self, value: Value) -> None:
-        self._runner.run(lambda _: self._inner.proclaim(value))
+    def proclaim(self, value: Value, *, timeout: float | None = None) -> None:
+        self._runner.run(lambda _: self._inner.proclaim(value, timeout=timeout), self._inner.seconds(timeout))
 
-    resign = on_loop(AsyncElection.resign)
+    @described_by(AsyncElection.resign)
+    def resign(self, *, timeout: float | None = None) -> None:
+        self._runner.finish(lambda _: self._inner.resign(timeout=timeout), self._inner.seconds(timeout))
+
     leader = on_loop(AsyncElection.leader)
 
     def observe(self) -> Observation:
@@ -263,7 +264,7 @@ class Election(QueueMember[AsyncElection]):
         return observation
 
     def __enter__(self) -> Self:
-        self._inner.enter_block(threading.current_thread(), has_turn=False)
+        self._inner.enter_block(threading.current_thread(), has_turn=False, block=self._guarded_block())
         return self
 
 

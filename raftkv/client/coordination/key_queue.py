@@ -96,13 +96,10 @@ class KeyQueue:
         request = store_pb2.LockRequest(prefix=self.prefix, lease=place.lease, leaves=True)
         return Operation(LOCK, request.SerializeToString(), lambda done: done.create_revision == place.revision)
 
-    async def enter(self, lease: AsyncLease, value: bytes, *, spent_s: float = 0.0) -> tuple[QueueEntry, bytes]:
-        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value.
-
-        `spent_s` is the part of the timeout that an earlier attempt has used.
-        """
+    async def enter(self, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
+        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value."""
         if lease.is_presumed or self._home.usable().has_compound_commands:
-            place, ttl = await repeated(self._home, lambda: self.entering(lease, value), self._timeout - spent_s)
+            place, ttl = await lease.unanswered.send(lambda: self.entering(lease, value), self._timeout)
             if lease.confirm(ttl):
                 lease.use(self._home.usable())
             if place is not None:
@@ -112,7 +109,7 @@ class KeyQueue:
         request.usesReserve = True
         key = request.compare[0].key
         while True:
-            done = await repeated(self._home, lambda: calls.txn(request), self._timeout)
+            done = await lease.unanswered.send(lambda: calls.txn(request), self._timeout)
             if done.succeeded:
                 return QueueEntry(key, done.revision, lease_id, done.revision), value
             (found,) = done.responses
@@ -126,14 +123,17 @@ class KeyQueue:
         self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
     ) -> QueueEntry | None:
         """Return the entry that an earlier `enter` has created, even if it got no response; None if there is none."""
+        if not entering.done():
+            await asyncio.wait((entering,))
+        timeout = await lease.unanswered.settle(timeout)
         if not entering.cancelled():  # If the event loop has ended, the call was cancelled.
             with contextlib.suppress(RequestError):
-                return (await entering)[0]
+                return entering.result()[0]
         key = requests.key_of(self.prefix, lease.id)
         item = await repeated(self._home, lambda: calls.get(key), timeout)
         return None if item is None else QueueEntry(key, item.create_revision, item.lease, item.mod_revision)
 
-    async def set_value(self, place: QueueEntry, lease: AsyncLease, value: bytes) -> None:
+    async def set_value(self, place: QueueEntry, lease: AsyncLease, value: bytes, timeout: float) -> None:
         """Change the value of the member's key.
 
         Raises:
@@ -143,7 +143,7 @@ class KeyQueue:
         request = requests.change(place.key, place.revision, put, lease=place.lease)
         # This transaction is not sent again if it might already have been applied, because a repetition could overwrite
         # a later value.
-        done = await self._home.usable().perform(calls.txn(request), self._timeout)
+        done = await self._home.usable().perform(calls.txn(request), timeout)
         if not done.succeeded:
             raise LeaseLost(f"the key {place.key!r} is gone: another client might be the owner now")
 

@@ -12,7 +12,6 @@ therefore finds that the lease is lost.
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable
 from typing import Final, Protocol
@@ -59,7 +58,8 @@ def now() -> float:
 
 
 class LeaseValidity:
-    """The validity of a lease. Thread-safe.
+    """The validity of a lease. Any thread can read it. It has no mutex, because a signal handler or finalizer could then
+    wait for its own thread.
 
     Attributes:
         lease_id: the ID of the lease.
@@ -72,28 +72,29 @@ class LeaseValidity:
         self._clock = clock
         self._sent_at = sent_at
         self._expires_at = sent_at + ttl
-        # This lock protects the state of the lease. Without the lock, one thread could renew the lease after another
-        # thread has called the functions in `_listeners` to report the end of the lease.
-        self._lock = threading.Lock()
-        self._end: str | None = None
-        self._is_lost = False
+        self._ends: list[tuple[str, bool]] = []
+        """Why the lease has ended, and whether it was lost. If several threads notice an end, the first entry counts."""
         self._listeners: set[Callable[[], None]] = set()
 
     @property
     def is_over(self) -> bool:
         """Whether the lease was lost, revoked, or left to the parent process after a fork."""
-        with self._lock:
-            return self._check()
+        if not self._ends and self._clock() >= self._expires_at:
+            self._ends.append((f"no renewal was confirmed within its TTL of {self.granted_ttl} s", True))
+        return bool(self._ends)
+
+    @property
+    def why_over(self) -> str:
+        return self._ends[0][0]
 
     @property
     def is_lost(self) -> bool:
         """Whether the lease has ended although its owner has not revoked it."""
-        return self.is_over and self._is_lost
+        return self.is_over and self._ends[0][1]
 
     def remaining(self) -> float:
         """Return the seconds for which the lease is certainly valid without another renewal."""
-        with self._lock:
-            return 0.0 if self._check() else self._expires_at - self._clock()
+        return 0.0 if self.is_over else max(0.0, self.expires_in())
 
     def expires_in(self) -> float:
         """Return the seconds until the lease's TTL runs out; 0 or less if it has. Unlike `remaining`, this ignores
@@ -108,28 +109,23 @@ class LeaseValidity:
 
     def renewed(self, ttl: int, *, sent_at: float) -> None:
         """Record a renewal for `ttl` seconds, whose request was sent at `sent_at`."""
-        with self._lock:
-            if not self._check():
-                self._sent_at = sent_at
-                self._expires_at = max(self._expires_at, sent_at + ttl)
+        if not self.is_over:
+            self._sent_at = sent_at
+            self._expires_at = max(self._expires_at, sent_at + ttl)
 
     def end(self, why: str, *, is_lost: bool) -> None:
         """End the lease, unless it has ended, and call the listeners. Later listeners are called at once."""
-        with self._lock:
-            if not self._check():
-                self._end, self._is_lost = why, is_lost
-            listeners = list(self._listeners)
-        for listener in listeners:
+        if not self.is_over:
+            self._ends.append((why, is_lost))
+        for listener in list(self._listeners):
             listener()
 
     def abandon(self, why: str) -> None:
-        """End the lease in a forked child, because it belongs to the parent. This also discards the thread lock and the
+        """End the lease in a forked child, because it belongs to the parent. This also discards the
         listeners, whose threads do not exist in the child.
         """
-        self._lock = threading.Lock()
         self._listeners.clear()
-        if self._end is None:
-            self._end, self._is_lost = why, True
+        self._ends.append((why, True))
 
     def require(self) -> None:
         """Raise an error unless the lease is valid.
@@ -138,20 +134,14 @@ class LeaseValidity:
             LeaseLost: the lease is not valid, for the reason in the error text.
         """
         if self.is_over:
-            raise LeaseLost(f"lease {self.lease_id:016x} is gone: {self._end}")
+            raise LeaseLost(f"lease {self.lease_id:016x} is gone: {self.why_over}")
 
     def listen(self, listener: Callable[[], None]) -> None:
         """Call a function when the lease ends, on the thread that notices the end."""
         self._listeners.add(listener)
-        if self._end is not None:
+        if self._ends:
             listener()
 
     def ignore(self, listener: Callable[[], None]) -> None:
         """Remove a listener."""
         self._listeners.discard(listener)
-
-    def _check(self) -> bool:
-        if self._end is None and self._clock() >= self._expires_at:
-            self._end = f"no renewal was confirmed within its TTL of {self.granted_ttl} s"
-            self._is_lost = True
-        return self._end is not None

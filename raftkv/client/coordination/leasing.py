@@ -17,7 +17,16 @@ from typing import Any, Final, Self, TypeVar
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.lease_validity import LeaseValidity, LossEvent, now
 from raftkv.client.coordination.local_turn import LocalTurn
-from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, attempt_s, repeated, to_its_end
+from raftkv.client.coordination.loop_tasks import (
+    PAUSE_S,
+    EngineProvider,
+    attempt_s,
+    end_block,
+    log,
+    repeated,
+    to_its_end,
+)
+from raftkv.client.coordination.unanswered import UnansweredWrites
 from raftkv.client.limits import checked_timeout, is_between
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import stays_here
@@ -37,7 +46,9 @@ from raftkv.errors import (
 T = TypeVar("T")
 
 RELEASE_S: Final = 5.0
-"""Time limit for a release at the end of a `with` block. If no server answers, a lock stays until its lease expires."""
+"""Longest wait at the end of a `with` block, whatever the timeout. The release then continues in the background."""
+LATE_S: Final = 60.0
+"""Time beyond the TTL for which a revocation is repeated if a late request could still grant the lease."""
 _ID_BITS: Final = 63
 _NOT_GRANTED: Final = "the lease was not granted yet: enter it, or await it"
 
@@ -103,8 +114,11 @@ class AsyncLease:
         self._given: LeaseValidity | None = None
         self._starting = asyncio.Lock()
         """Lock that is held during the request for the lease, so that several callers of `start` get the same lease."""
-        self._keeper: asyncio.Task[None] | None = None
-        self._turns: weakref.WeakValueDictionary[bytes, LocalTurn] = weakref.WeakValueDictionary()
+        self._keeper: asyncio.Task[None] | asyncio.TimerHandle | None = None
+        self._turns: weakref.WeakValueDictionary[bytes, LocalTurn] | None = None
+        self.unanswered = UnansweredWrites(home)
+        self.only_user: weakref.ref[Any] | None = None
+        """If this is set, the renewals end when that object is garbage-collected."""
         self.lost = AsyncLost(lambda: self.validity)
 
     @property
@@ -140,6 +154,8 @@ class AsyncLease:
 
     def turn_for(self, prefix: bytes) -> LocalTurn:
         """Return the `LocalTurn` of the locks with this lease and prefix. They share one key, so they take turns."""
+        if self._turns is None:
+            self._turns = weakref.WeakValueDictionary()
         turn = self._turns.get(prefix)
         if turn is None:
             turn = self._turns[prefix] = LocalTurn()
@@ -224,9 +240,9 @@ class AsyncLease:
         await to_its_end(self._home, lambda: self._revoke(seconds))
 
     async def release(self) -> None:
-        """Revoke the lease at the end of its `with` block, without an error if no server answers in `RELEASE_S`."""
+        """Revoke the lease at the end of its `with` block, without an error if no server answers in time."""
         with contextlib.suppress(Unavailable, DeadlineExceeded, Cancelled):
-            await self.revoke(timeout=RELEASE_S)
+            await self.revoke(timeout=min(RELEASE_S, self._timeout))
 
     def stop_renewing(self, why: str) -> None:
         """Stop the renewals of a lease before it is revoked. Call this method on the client's event loop."""
@@ -275,7 +291,7 @@ class AsyncLease:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self.release()
+        await end_block(self._home, self.release)
 
     def __await__(self) -> Generator[Any, None, Self]:
         yield from self.start().__await__()
@@ -294,7 +310,11 @@ class AsyncLease:
         """Start renewing the lease on `engine`. If its revocation is still pending, revoke it instead."""
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
-        elif not self.is_presumed:
+        elif not self.is_presumed:  # Most locks end before their first renewal, and need no task.
+            self._keeper = asyncio.get_running_loop().call_later(self.validity.renew_in(), self._begin_keeping, engine)
+
+    def _begin_keeping(self, engine: Engine) -> None:
+        if not engine.is_closed:
             self._keeper = engine.spawn(self._keep(engine))
 
     def end_with_client(self) -> Operation[None] | None:
@@ -313,6 +333,8 @@ class AsyncLease:
         try:
             while not validity.is_over:
                 await asyncio.sleep(validity.renew_in() if self._renews else validity.remaining())
+                if (user := self.only_user) is not None and user() is None:
+                    self.let_expire()
                 if self._renews:
                     await self._renew(engine, validity)
         finally:
@@ -321,6 +343,8 @@ class AsyncLease:
         self._home.discard(self)
         if validity.is_lost and self._on_lost is not None:
             self._on_lost(self)
+        elif validity.is_lost and self._renews and not self._goes_with_client:
+            log.warning("lease %016x is lost, and its keys with it: %s", self.id, validity.why_over)
 
     async def _renew(self, engine: Engine, validity: LeaseValidity) -> None:
         """Try to renew the lease once."""
@@ -343,20 +367,24 @@ class AsyncLease:
     async def _revoke(self, timeout: float) -> None:
         """Revoke the lease. If no server answers, keep trying in the background until it has expired."""
         try:
-            await repeated(self._home, lambda: lease_calls.revoke(self.id), timeout)
+            left_s = await self.unanswered.settle(timeout)
+            await repeated(self._home, lambda: lease_calls.revoke(self.id), left_s)
         except NotFound:
             pass
         except (Unavailable, DeadlineExceeded):
-            if self.validity.expires_in() > 0:
+            if self._revocable_s() > 0:
                 self._home.usable().spawn(self._revoke_quietly())
             else:
                 self._home.discard(self)
             raise
         self._home.discard(self)
 
+    def _revocable_s(self) -> float:
+        return self.validity.expires_in() + (LATE_S if self.unanswered else 0)
+
     async def _revoke_quietly(self) -> None:
         with contextlib.suppress(RequestError):
-            await self._revoke(max(PAUSE_S, self.validity.expires_in()))
+            await self._revoke(max(PAUSE_S, self._revocable_s()))
 
 
 def with_reported_errors(callback: Callable[[T], object] | None) -> Callable[[T], None] | None:

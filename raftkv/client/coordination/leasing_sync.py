@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import threading
 import time
+import weakref
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, Final, Self
 
 from raftkv.client.coordination.lease_validity import LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.limits import checked_timeout
 from raftkv.client.operation import SIGNALS_S
+from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
+from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.threads.runner import Runner
 
 _GRAIN_S: Final = 0.001
@@ -24,19 +31,21 @@ class LeaseLostEvent(LossEvent):
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
         validity = self._validity()
-        gone = threading.Event()
-        validity.listen(gone.set)
+        gone: SimpleQueue[None] = SimpleQueue()  # An `Event` could block the event loop; see `LoopCall`.
+        wake = partial(gone.put, None)
+        validity.listen(wake)
         end = None if timeout is None else time.monotonic() + timeout
         try:
-            # The thread of the event loop sets `gone` when the lease ends. This thread also checks the lease itself,
+            # The thread of the event loop calls `wake` when the lease ends. This thread also checks the lease itself,
             # because the event loop might hang.
             while not validity.is_over:
                 left = validity.remaining() if end is None else min(validity.remaining(), end - time.monotonic())
                 if end is not None and left <= 0:
                     break
-                gone.wait(min(max(left, _GRAIN_S), SIGNALS_S))
+                with suppress(Empty):
+                    gone.get(timeout=min(max(left, _GRAIN_S), SIGNALS_S))
         finally:
-            validity.ignore(gone.set)
+            validity.ignore(wake)
         return validity.is_over
 
 
@@ -68,14 +77,27 @@ class Lease:
             runner, ttl, timeout=timeout, on_lost=told, renew=renew, goes_with_client=goes_with_client
         )
         self.lost = LeaseLostEvent(lambda: self._inner.validity)
-        runner.run_anew(lambda _: self._inner.start())
+        self._timeout = timeout
+        # A signal can interrupt `with kv.lease(…)` before its block is guarded. Until the program has seen the ID, no
+        # key depends on the lease, so it can end with this object.
+        self._inner.only_user = weakref.ref(self)
+        try:
+            runner.run_anew(lambda _: self._inner.start(), timeout)
+        except BaseException:  # With `on_lost`, this object would never be collected.
+            self._inner.let_expire()
+            raise
 
-    id: Final[int] = forwarded(AsyncLease.id)
+    @property
+    def id(self) -> int:
+        """The lease's ID. Most tools show lease IDs in hexadecimal."""
+        return self.inner.id
+
     ttl: Final[int] = forwarded(AsyncLease.ttl)
 
     @property
     def inner(self) -> AsyncLease:
         """The `AsyncLease` behind this object, for locks that use this lease."""
+        self._inner.only_user = None
         return self._inner
 
     @described_by(AsyncLease.remaining)
@@ -87,25 +109,36 @@ class Lease:
         self._inner.require()
 
     keys = on_loop(AsyncLease.keys)
-    revoke = on_loop(AsyncLease.revoke)
+
+    @described_by(AsyncLease.revoke)
+    def revoke(self, *, timeout: float | None = None) -> None:
+        seconds = self._timeout if timeout is None else checked_timeout(timeout)
+        left_s = countdown(seconds)
+        while not self._runner.finish(lambda _: self._inner.revoke(timeout=left_s()), seconds):
+            pass
 
     @described_by(AsyncLease.__index__)
     def __index__(self) -> int:
-        return self._inner.__index__()
+        return self.inner.__index__()
 
     def __enter__(self) -> Self:
+        if_interrupted(self, lambda: self._runner.finish_quietly(lambda _: self._abandon()))
         return self
 
+    async def _abandon(self) -> None:
+        if not self._inner.validity.is_over:
+            self._inner.revoke_soon("its block was interrupted")
+
+    @guarded
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if not self._runner.is_closed:
-            self._runner.run_anew(lambda _: self._inner.release())
+        self._runner.finish_quietly(lambda _: self._inner.release(), self._timeout)
 
     __reduce__ = stays_here
 
     def __repr__(self) -> str:
-        return repr(self._inner)
+        return repr(self.inner)
 
 
 def in_a_thread(callback: Callable[[Any], object] | None, subject: object) -> Callable[[object], object] | None:

@@ -33,6 +33,14 @@ def this_task() -> Caller:
     return task
 
 
+def running_task() -> asyncio.Task[Any] | None:
+    """Like `this_task`, for code that the garbage collector can run outside any task."""
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
 class TurnTaker(Protocol):
     """A lock or an election."""
 
@@ -77,10 +85,6 @@ class LocalTurn:
         """
         if self.holder is not caller and not (self.is_free and not self._waiting):
             await self._wait(caller)
-        return self.begin(caller, is_over)
-
-    def begin(self, caller: Caller, is_over: Callable[[], bool]) -> int:
-        """Like `take`, if no other caller can have the turn."""
         self._holder, self._is_over = weakref.ref(caller), is_over
         self.number += 1
         return self.number

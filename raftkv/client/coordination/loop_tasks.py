@@ -11,11 +11,13 @@ import logging
 import math
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
+from raftkv.client.coordination.local_turn import running_task
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
+from raftkv.errors import Cancelled, DeadlineExceeded, RequestError, Unavailable
 
 log = logging.getLogger("raftkv.client")
 
@@ -58,6 +60,7 @@ class AsyncHome:
 
     def __init__(self, usable: Callable[[], Engine]) -> None:
         self.usable = usable
+        self.loop: asyncio.AbstractEventLoop | None = None
         self._users: set[LoopTask] = set()
 
     def add(self, user: LoopTask) -> None:
@@ -71,12 +74,52 @@ class AsyncHome:
 
     def go_on(self, engine: Engine) -> None:
         """Restart all tasks on the event loop that the client uses now."""
+        self.loop = asyncio.get_running_loop()
         for user in list(self._users):
             user.use(engine)
 
     def close(self) -> list[Operation[None]]:
         """End all tasks. Returns their last requests for `Engine.close`, for example to revoke leases."""
         return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
+
+
+class Cleanup:
+    """A `LoopTask` that runs a coroutine until it has ended once, if necessary on several event loops."""
+
+    def __init__(self, home: EngineProvider, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
+        self._home = home
+        self._work = work
+
+    def use(self, engine: Engine) -> None:
+        engine.spawn(self._run(engine))
+
+    async def _run(self, engine: Engine) -> None:
+        with suppress(RequestError):  # The caller has received the error of the first attempt.
+            await self._work()
+        if not engine.is_closed:
+            self._home.discard(self)
+
+    def end_with_client(self) -> None: ...
+    def leave_to_parent(self) -> None: ...
+
+
+async def end_block(home: EngineProvider, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Run the end of an `async with` block; compare `Runner.finish`.
+
+    The garbage collector closes an abandoned coroutine on any thread, and outside any task. `work` then runs in the
+    background.
+    """
+
+    def begin() -> None:
+        with suppress(Cancelled):  # The client is closed.
+            home.usable().spawn(work())
+
+    task, loop = running_task(), home.loop if isinstance(home, AsyncHome) else None
+    if task is not None and (loop is None or loop.is_closed() or loop is task.get_loop()):
+        await work()
+    elif loop is not None:
+        with suppress(RuntimeError):  # The event loop is closed.
+            loop.call_soon_threadsafe(begin)
 
 
 async def repeated(

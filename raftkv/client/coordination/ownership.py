@@ -47,7 +47,7 @@ class Ownership:
         self._end: str | None = None
         """Why the ownership has ended; None while it lasts, or if only the end of the lease has ended it."""
         self._listeners: set[Callable[[], None]] = set()
-        self._watching: asyncio.Task[None] | None = None
+        self._watching: asyncio.Task[None] | asyncio.TimerHandle | None = None
 
     @property
     def is_over(self) -> bool:
@@ -108,7 +108,12 @@ class Ownership:
 
     def use(self, engine: Engine) -> None:
         """Start a task on `engine` that watches for the deletion of the key."""
-        self._watching = engine.spawn(self._watch())
+        delay_s = self._watch_at - time.monotonic()
+        self._watching = asyncio.get_running_loop().call_later(delay_s, self._begin_watch, engine)
+
+    def _begin_watch(self, engine: Engine) -> None:
+        if not engine.is_closed:
+            self._watching = engine.spawn(self._watch())
 
     def end_with_client(self) -> Operation[None] | None:
         """Do nothing when the client is closed, because a lock or election ends together with its lease."""
@@ -118,7 +123,6 @@ class Ownership:
         """Do nothing after a fork, because a lock or election ends together with its lease."""
 
     async def _watch(self) -> None:
-        await asyncio.sleep(self._watch_at - time.monotonic())
         try:
             await self._queue.deleted(self.place)
         except RequestError:

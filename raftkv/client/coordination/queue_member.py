@@ -14,17 +14,19 @@ import asyncio
 import contextlib
 import math
 import weakref
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
 from typing import Any, ClassVar, Final
 
 from raftkv.client.calls import Key
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
-from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, not_in_time, with_reported_errors
+from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, with_reported_errors
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, to_its_end
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, to_its_end
 from raftkv.client.coordination.ownership import Ownership
+from raftkv.client.limits import checked_timeout
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.transaction import Condition
 from raftkv.errors import (
@@ -41,7 +43,11 @@ from raftkv.errors import (
 NO_ANSWER: Final = "no server answered"
 
 
-@dataclass(frozen=True, slots=True)
+class StillTaken(DeadlineExceeded):
+    """The time has run out while another caller was the owner."""
+
+
+@dataclass(eq=False, slots=True)
 class Block:
     """An open `with` block.
 
@@ -51,7 +57,7 @@ class Block:
     """
 
     caller: weakref.ref[Caller]
-    turn: int
+    turn: int = 0
 
 
 class AsyncQueueMember:
@@ -151,21 +157,32 @@ class AsyncQueueMember:
 
     async def settled(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
         """Clean up after the thread `caller` was interrupted: wait for its task `standing`, and leave the queue."""
-        if standing is not None:
+        if standing is not None and not standing.done():
             await asyncio.wait((standing,))
         if self.is_in_hands_of(caller):  # The interrupted thread had just received the lock or election.
-            await self.end_turn(is_quiet=True)
+            await self._give_up()
         elif self._entering is not None and self._turn.is_free:
             # This process was forked while a task waited for the lock or election. The fork has ended the task, but the
             # key of the task is still in the queue.
             self._turn_number = await self._turn.take(caller, lambda: True)
-            await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
+            await self._give_up()
+
+    def seconds(self, timeout: float | None) -> float:
+        """Return the time limit of a call; by default, that of the client."""
+        return self._timeout if timeout is None else checked_timeout(timeout)
 
     # Blocks -----------------------------------------------------------------------------------------------------------
 
-    def enter_block(self, caller: Caller, *, has_turn: bool) -> None:
+    def enter_block(self, caller: Caller, *, has_turn: bool, block: Block | None = None) -> None:
         """Record that `caller` has entered a `with` block. `has_turn` is True if it is the owner already."""
-        self._blocks.append(Block(weakref.ref(caller), self._turn_number if has_turn else 0))
+        block = block or Block(weakref.ref(caller))
+        block.turn = self._turn_number if has_turn else 0
+        self._blocks.append(block)
+
+    async def abandon(self, block: Block) -> None:
+        """End an interrupted block, unless it has ended or never began."""
+        if block in self._blocks and self._leave(block, block.caller()) and self._is_ours:
+            await self._give_up()
 
     def leave_block(self, caller: Caller) -> bool:
         """End a `with` block, which might have begun in another thread or task. Returns whether to release the lock or
@@ -175,7 +192,9 @@ class AsyncQueueMember:
         of_turn = [block for block in self._blocks if block.turn == self._turn_number]
         if not (open_blocks := of_caller or of_turn or self._blocks):
             return True
-        block = open_blocks[-1]
+        return self._leave(open_blocks[-1], caller)
+
+    def _leave(self, block: Block, caller: Caller | None) -> bool:
         self._blocks.remove(block)
         holder = self._turn.holder
         if block.turn:
@@ -188,7 +207,7 @@ class AsyncQueueMember:
         Raises:
             LeaseLost: the ownership was lost during the block, and `is_quiet` is False.
             RequestError: `is_quiet` is False, and the client could not delete a key that is attached to the caller's
-                own lease. Call `release` again.
+                own lease. It keeps trying in the background.
         """
         if self.leave_block(caller or this_task()):
             await self.end_turn(is_quiet=is_quiet)
@@ -201,14 +220,11 @@ class AsyncQueueMember:
                 self.require()
             except LeaseLost as error:
                 lost = error
-        await self._finish_turn(self._release(RELEASE_S), lost, is_quiet=is_quiet)
-
-    async def _finish_turn(self, releasing: Awaitable[bool], lost: LeaseLost | None, *, is_quiet: bool) -> None:
         try:
-            was_there = await releasing
+            was_there = await self._release(min(RELEASE_S, self._timeout))
         except RequestError as error:
             # If no server answers, and only this object uses the lease, the lease soon expires, and its key is deleted.
-            # A lease that the caller has created continues, however, and the key remains in the queue.
+            # A lease that the caller has created continues, however, and the key remains until a server answers.
             if not is_quiet and (self._lends or not isinstance(error, (Unavailable, DeadlineExceeded, Cancelled))):
                 raise
             was_there = True
@@ -227,7 +243,6 @@ class AsyncQueueMember:
         *,
         caller: Caller,
         is_patient: bool = True,
-        spent_s: float = 0.0,
     ) -> bool:
         """Enter the queue, and wait for the first place.
 
@@ -237,7 +252,6 @@ class AsyncQueueMember:
             otherwise: error text if `wait` runs out.
             caller: the thread or task that wants to be the owner.
             is_patient: if False, return False at once when another member is first.
-            spent_s: the part of `wait` that has passed.
         """
         other = self._turn.member()
         if other is not None and other is not self and other.is_in_hands_of(caller):
@@ -248,7 +262,7 @@ class AsyncQueueMember:
             return False
         engine = self._home.usable()
         number = 0
-        limit = asyncio.timeout(None if wait is None else wait - spent_s)
+        limit = asyncio.timeout(wait)
         try:
             async with limit:
                 number = await self._turn.take(caller, self._is_turn_over)
@@ -262,13 +276,11 @@ class AsyncQueueMember:
                     await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
                     if not has_stood:
                         raise Unreachable(f"{NO_ANSWER} within {wait:g} s", outcome=Outcome.NOT_APPLIED) from None
-                raise not_in_time(otherwise, wait) from None
+                raise StillTaken(f"{otherwise} within {wait:g} s", outcome=Outcome.NOT_APPLIED) from None
             # A closed engine cannot delete the key. If it was closed only for a fork, the client uses the same key
             # afterwards, and keeps its place in the queue.
             if number and not engine.is_closed:
-                with contextlib.suppress(RequestError):
-                    # The original error is more useful than an error from the cleanup.
-                    await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
+                await self._give_up()
             else:
                 self._turn.give_back(number)
             raise
@@ -291,8 +303,7 @@ class AsyncQueueMember:
         first: QueueEntry | None = None
         has_entered = False
         while first is None:  # Enter the queue again if another client has deleted the key.
-            self._place = None
-            self._entering = asyncio.ensure_future(self._enter(lease, value))
+            self._entering = asyncio.ensure_future(self._queue.enter(lease, value))
             try:
                 entered = asyncio.shield(self._entering)
                 place, current = await (entered if lease.is_presumed else lease.while_ours(entered))
@@ -304,7 +315,7 @@ class AsyncQueueMember:
             has_entered = True
             self._place = place
             if current != value:
-                await lease.while_ours(self._queue.set_value(place, lease, value))
+                await lease.while_ours(self._queue.set_value(place, lease, value, self._timeout))
             if not (is_patient or place.was_free) and not await self._queue.is_first(place):
                 return False
             first = place if place.was_free else await lease.while_ours(self._queue.turn(place))
@@ -313,9 +324,6 @@ class AsyncQueueMember:
         self._hold.begin()
         self._is_ours = True
         return True
-
-    def _enter(self, lease: AsyncLease, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
-        return self._queue.enter(lease, value)
 
     def _is_turn_over(self) -> bool:
         return self._hold is None or self._hold.is_over
@@ -338,6 +346,11 @@ class AsyncQueueMember:
             return True
         return await to_its_end(self._home, lambda: self._delete_left_behind(timeout)) is not False
 
+    async def _give_up(self) -> None:
+        """Leave the queue after an exception, which is more useful than an error of this cleanup."""
+        with contextlib.suppress(RequestError):
+            await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
+
     async def _vacate(self, timeout: float, *, patience_s: float = math.inf) -> bool:
         """Leave the queue, and end this caller's turn. Returns False if the key was gone.
 
@@ -351,35 +364,43 @@ class AsyncQueueMember:
             owned.end("it was released")
         if self._lends is None:
             self._lease = self._make_lease()
+            if lease.is_granted:  # At once, because a fork can keep `leave` from running.
+                lease.stop_renewing("it was released")
         elif entering is not None and is_valid:
             self._turn.left_behind = entering
+
+        def pass_on() -> None:
+            self._turn.give_back(number)
+            if self._turn.left_behind is not None:
+                with contextlib.suppress(Cancelled):  # The client is closed, so the lease expires.
+                    self._home.add(Cleanup(self._home, partial(self._keep_deleting, self._turn.left_behind)))
 
         async def leave() -> bool:
             try:
                 if self._lends is not None:
                     return await self._delete_left_behind(timeout)
                 if owned is None or not is_valid:
-                    if entering is not None and lease.is_presumed:  # The revocation must not overtake the grant.
-                        lease.stop_renewing("it was released")
-                        if not entering.done():
-                            await asyncio.gather(entering, return_exceptions=True)
+                    if entering is not None and lease.is_presumed and not entering.done():
+                        await asyncio.gather(
+                            entering, return_exceptions=True
+                        )  # The revocation must not overtake the grant.
                     await lease.release()
                     return True
                 return await self._leave_with_lease(owned.place, lease, timeout)
             finally:
-                self._turn.give_back(number)
+                pass_on()
 
         try:
             return await to_its_end(self._home, leave, patience_s=patience_s) is not False
         except Cancelled:
-            self._turn.give_back(number)
+            pass_on()
             raise
 
     async def _leave_with_lease(self, place: QueueEntry, lease: AsyncLease, timeout: float) -> bool:
         """Delete the key, and revoke its lease: in the same request if possible, and otherwise in the background."""
-        lease.stop_renewing("it was released")
         is_revoked = False
         try:
+            timeout = await lease.unanswered.settle(timeout)
             revokes = self._home.usable().has_compound_commands
             was_there = await self._queue.leave(place, timeout=timeout, revokes=revokes)
             is_revoked = revokes
@@ -401,10 +422,17 @@ class AsyncQueueMember:
         was_there = True
         if not self._lends.validity.is_over:
             place = await self._queue.entered(entering, self._lends, timeout=timeout)
+            if self._turn.left_behind is not entering:  # The key that was found might belong to the next turn.
+                return True
             was_there = place is not None and await self._queue.leave(place, timeout=timeout)
         if self._turn.left_behind is entering:
             self._turn.left_behind = None
         return was_there
+
+    async def _keep_deleting(self, entering: asyncio.Future[Any]) -> None:
+        while self._turn.left_behind is entering:
+            with contextlib.suppress(Unavailable, DeadlineExceeded):
+                await self._delete_left_behind(RELEASE_S)
 
     def _make_lease(self) -> AsyncLease:
         return AsyncLease(self._home, self._ttl, timeout=self._timeout, goes_with_client=True)
@@ -414,4 +442,4 @@ class AsyncQueueMember:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self.end(is_quiet=error is not None)
+        await end_block(self._home, lambda: self.end(is_quiet=error is not None))

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import weakref
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Final, Generic, TypeVar
 
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
-from raftkv.client.coordination.queue_member import AsyncQueueMember
+from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
+from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by, forwarded
+from raftkv.client.threads.loop_calls import LoopBlocked, countdown
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import Condition
 from raftkv.errors import RequestError
@@ -46,35 +49,37 @@ class QueueMember(Generic[Inner]):
     def require(self) -> None:
         self._inner.require()
 
-    def _stand(
-        self, standing: Callable[[], Coroutine[Any, Any, T]], attempt: Callable[[], T | None] = lambda: None
-    ) -> T:
-        """Run a coroutine that waits in the queue, unless `attempt` has a result on this thread. An interrupted thread
-        leaves the queue before it raises.
+    def _stand(self, standing: Callable[[float | None], Coroutine[Any, Any, T]], wait: float | None) -> T:
+        """Run a coroutine that waits in the queue for `wait` seconds. An interrupted thread leaves the queue before it
+        raises.
         """
         tasks: list[asyncio.Task[Any] | None] = [None]
+        caller, left_s = threading.current_thread(), countdown(wait)
 
-        async def stand() -> T:
+        async def stand(_: object) -> T:
             tasks.append(asyncio.current_task())
-            return await standing()
+            return await standing(left_s())
 
-        caller = threading.current_thread()
         try:
-            return attempt() or self._runner.run_anew(lambda _: stand())
-        except RequestError:
-            raise
-        except BaseException:  # Signal handlers can raise any exception.
-            self._runner.run_if_open(lambda _: self._inner.settled(tasks[-1], caller))
+            return self._runner.run_anew(stand, self._inner.seconds(None) if wait == 0 else wait)
+        except BaseException as error:  # Signal handlers can raise any exception.
+            if isinstance(error, LoopBlocked) or not isinstance(error, RequestError):
+                self._runner.run_if_open(lambda _: self._inner.settled(tasks[-1], caller))
             raise
 
+    def _guarded_block(self) -> Block:
+        block = Block(weakref.ref(threading.current_thread()))
+        if_interrupted(self, lambda: self._runner.run_if_open(lambda _: self._inner.abandon(block)))
+        return block
+
+    @guarded
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._inner.leave_block(threading.current_thread()) and not self._runner.is_closed:
-            self._end_turn(is_quiet=error is not None)
-
-    def _end_turn(self, *, is_quiet: bool) -> None:
-        self._runner.run_anew(lambda _: self._inner.end_turn(is_quiet=is_quiet))
+        caller, is_quiet = threading.current_thread(), error is not None
+        self._runner.finish_quietly(
+            lambda _: self._inner.end(is_quiet=is_quiet, caller=caller), self._inner.seconds(None)
+        )
 
     __reduce__ = stays_here
 

@@ -222,8 +222,8 @@ class PeriodicJob:
         """Whether this process has lost contact with the store since it last took over."""
         self._unconfirmed: RunState | None = None
         """The "begun" state whose write is not confirmed yet. The job has not been called for this attempt."""
-        self._lock = threading.Lock()
-        """Protects `_is_closed` and `_is_running`."""
+        self._lock = threading.RLock()
+        """Protects `_is_closed` and `_is_running`. Reentrant, because a finalizer can call `close`."""
         self._is_closed = False
         self._is_running = False
         self._pid = os.getpid()
@@ -555,6 +555,7 @@ class Schedule(PeriodicJob, Closing):
         if client.sender.runner.is_closed:
             raise closed_error()
         super().__init__(client, period, job, **options)
+        self._runner = client.sender.runner
         self._job_threads = JobThreads(f"raftkv run of {self.name}")
         self._thread = threading.Thread(target=lambda: finished(self._run()), name=f"raftkv {self.name}", daemon=True)
         self._thread.start()
@@ -587,7 +588,7 @@ class Schedule(PeriodicJob, Closing):
     @described_by(AsyncSchedule.close)
     def close(self) -> None:
         finished(self._end())
-        if threading.current_thread() not in (self._thread, *self._job_threads.running()):
+        if self._runner.can_wait and threading.current_thread() not in (self._thread, *self._job_threads.running()):
             self._thread.join()
 
 

@@ -12,9 +12,10 @@ from typing import Generic, TypeVar
 
 from raftkv.client.calls import Key, range_page
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
-from raftkv.client.coordination.local_turn import Caller, this_task
+from raftkv.client.coordination.local_turn import Caller, running_task, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
-from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, repeated
+from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
 from raftkv.pb import key_queue_requests as requests
@@ -34,7 +35,7 @@ class Slots(Generic[L]):
         self._held.append((weakref.ref(caller), slot))
         return slot
 
-    def _left(self, caller: Caller) -> L:
+    def _left(self, caller: Caller | None) -> L:
         """Remove and return the slot that `caller` took last. If it has none, its block began in another thread or
         task, so return the slot that any caller took last.
         """
@@ -56,15 +57,24 @@ class AsyncSemaphore(Slots[AsyncLock]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self._left(this_task()).__aexit__(kind, error, trace)
+        await self._left(running_task()).__aexit__(kind, error, trace)
 
 
 class Semaphore(Slots[Lock]):
     """A semaphore. Create it with `Client.semaphore`. Concurrent `with` blocks each get their own slot."""
 
     def __enter__(self) -> Lock:
-        return self._entered(threading.current_thread(), self._make().__enter__())
+        slot = self._make()
+        if_interrupted(self, lambda: self._abandon(slot))
+        return self._entered(threading.current_thread(), slot.__enter__())
 
+    def _abandon(self, slot: Lock) -> None:
+        for held in list(self._held):
+            if held[1] is slot:
+                self._held.remove(held)
+        slot.release(timeout=CLEANUP_S)
+
+    @guarded
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:

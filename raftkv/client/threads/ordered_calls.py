@@ -19,9 +19,20 @@ class OrderedCalls:
 
     def _reset(self) -> None:
         self._process = os.getpid()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # A finalizer can log while its thread holds the lock.
         self._waiting: deque[Callable[[], object]] = deque()
         self._is_running = False
+        self._thread: threading.Thread | None = None
+
+    @property
+    def waiting_count(self) -> int:
+        return len(self._waiting)
+
+    def wait(self, timeout: float) -> bool:
+        """Wait until all calls have ended. Returns False if they have not after `timeout` seconds."""
+        if (thread := self._thread) is not None:
+            thread.join(timeout)
+        return thread is None or not thread.is_alive()
 
     def wrapped(self, function: Callable[P, object]) -> Callable[P, None]:
         """Return a function that queues a call of `function`, and does not wait for it."""
@@ -37,8 +48,9 @@ class OrderedCalls:
 
     def _start(self) -> None:
         if self._waiting and not self._is_running:
-            threading.Thread(target=self._run, name="raftkv-calls", daemon=True).start()
-            self._is_running = True
+            thread = threading.Thread(target=self._run, name="raftkv-calls", daemon=True)
+            thread.start()
+            self._thread, self._is_running = thread, True
 
     def _run(self) -> None:
         try:

@@ -5,6 +5,9 @@ therefore finishes its requests (for at most a second), closes its connections, 
 both start a new thread when the client is next used.
 
 uWSGI forks without calling Python's hooks. The child then notices its new process ID at its first use of the client.
+
+Finalizers and signal handlers can call the client on any thread, and in the middle of another call. Where waiting for
+the event loop would never end, `finish` does not wait, and all other calls raise an error.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ import atexit
 import concurrent.futures.thread  # noqa: F401 - see `park_during_forks` below
 import contextlib
 import logging
+import math
 import os
 import threading
 import time
@@ -21,7 +25,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import CancelledError
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftkv.client.coordination.loop_tasks import LoopTask
 from raftkv.client.limits import Limits
@@ -29,114 +33,22 @@ from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.direct_line import DirectLine
 from raftkv.client.threads.forks import UWSGI_ADVICE, forks_without_hooks, park_during_forks
+from raftkv.client.threads.loop_calls import LoopBlocked, LoopCall, LoopStart, result_of
+from raftkv.client.threads.own_thread import ClientThread, is_client_thread
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer
 from raftkv.client.transport.engine import Engine, closed_error, unanswered_error
 from raftkv.client.transport.operation_queue import InFlightCall
-from raftkv.errors import Cancelled, Outcome
+from raftkv.errors import Cancelled, FailedPrecondition, Outcome
 
 T = TypeVar("T")
 
 PARK_S: Final = 1.0
 """Maximum time for which a fork waits for calls in flight. The outcome of slower calls is unknown."""
-DEFER_S: Final = 0.25
-"""Delay of a deferred task. The shortest lease needs its first renewal after a third of a second."""
+_CANNOT_WAIT: Final = (
+    "the client cannot be called on its own thread or while it stops, for example by a finalizer; use another thread"
+)
 _FORKED: Final = "grpcio channels do not survive a fork; create new channels and a new client in the child process"
-
-
-class LoopCall(Generic[T]):
-    """Runs a coroutine on the event loop (`begin`) for a thread that waits for it (`wait`, `give_up`).
-
-    A signal handler can raise an exception at any step of the main thread. This can leave a `threading.Condition`
-    locked, and the event loop would then hang when it reports the result. Both `concurrent.futures.Future` and
-    `threading.Event` contain such a condition. This class therefore uses only a plain lock, which is acquired in a
-    single step of C code, and changes shared data only by single assignments.
-    """
-
-    def __init__(self, work: Callable[[Engine], Coroutine[Any, Any, T]]) -> None:
-        """`work` is called on the event loop to create the coroutine. If the waiting thread created it and was then
-        interrupted, the coroutine would never be awaited.
-        """
-        self._work = work
-        self._waiter = ThreadWaiter()
-        self._task: asyncio.Task[T] | None = None
-        self._is_given_up = False
-
-    def begin(self, engine: Engine) -> None:
-        """Start the coroutine, and cancel it at once if the thread has given up. Call this on the event loop."""
-        self._task = asyncio.get_running_loop().create_task(self._work(engine))
-        self._task.add_done_callback(self._tell)
-        if self._is_given_up:  # The waiting thread gave up before this task was created.
-            self._task.cancel()
-
-    def wait(self) -> T:
-        """Sleep until the coroutine has ended. Return the coroutine's result, or raise its exception.
-
-        Raises:
-            CancelledError: the event loop has ended, which has cancelled the coroutine.
-        """
-        result: T = self._waiter.wait()
-        return result
-
-    def give_up(self) -> None:
-        """Cancel the coroutine, because the thread no longer waits for it."""
-        self._is_given_up = True
-        task = self._task
-        if task is not None:
-            with contextlib.suppress(RuntimeError):  # If the event loop is closed, the task has already ended.
-                task.get_loop().call_soon_threadsafe(task.cancel)
-
-    def _tell(self, task: asyncio.Task[T]) -> None:
-        # Delete the reference to the task here, on the event loop's thread. On the main thread, a signal handler could
-        # raise an exception while Python frees the task, and Python would ignore this exception.
-        self._task = None
-        if task.cancelled():
-            self._waiter.set_exception(CancelledError())
-        elif (error := task.exception()) is not None:
-            self._waiter.set_exception(error)
-        else:
-            self._waiter.set_result(task.result())
-
-
-class LoopStart:
-    """An event loop that is starting on a thread. If the thread that waits for this start is interrupted, it calls
-    `give_up`. The event loop then ends immediately after its start.
-
-    Attributes:
-        is_there: a plain lock that is held until the event loop runs; see `LoopCall`.
-        loop, engine, stop: the event loop, its engine, and the `asyncio.Event` that ends the event loop.
-        error: why the event loop could not start.
-        is_given_up: whether the waiting thread was interrupted, so that the event loop is not needed any more.
-    """
-
-    def __init__(self) -> None:
-        self.is_there = threading.Lock()
-        self.is_there.acquire()
-        self.loop: asyncio.AbstractEventLoop | None = None
-        self.engine: Engine | None = None
-        self.stop: asyncio.Event | None = None
-        self.error: OSError | None = None
-        self.is_given_up = False
-
-    def tell(self, engine: Engine, stop: asyncio.Event) -> None:
-        """Tell the waiting thread that the event loop has started. Call this method on the event loop."""
-        self.engine, self.stop = engine, stop
-        self.loop = asyncio.get_running_loop()
-        if self.is_given_up:  # The waiting thread gave up before the event loop had started.
-            stop.set()
-        self.is_there.release()
-
-    def fail(self, error: OSError) -> None:
-        """Tell the waiting thread that the event loop cannot start."""
-        self.error = error
-        self.is_there.release()
-
-    def give_up(self) -> None:
-        """End the event loop as soon as it has started."""
-        self.is_given_up = True
-        if self.loop is not None and self.stop is not None:
-            with contextlib.suppress(RuntimeError):  # The event loop might already have ended.
-                self.loop.call_soon_threadsafe(self.stop.set)
 
 
 class Runner:
@@ -165,10 +77,12 @@ class Runner:
         self._cannot_begin = False  # Whether the last attempt to start an event loop has failed.
         self._users: set[LoopTask] = set()
         """Tasks that restart on the new event loop after a fork, such as the renewals of leases."""
-        self._deferred: dict[LoopTask, float] = {}
-        """The tasks among them that have not started yet, with the times at which they are due."""
-        self._looks_on: Engine | None = None
-        """The engine on whose event loop a call of `_start_due` is scheduled."""
+        self._endings: deque[LoopCall[object]] = deque()
+        """Calls of `finish` for which no thread waits. After a fork, the next event loop begins them."""
+        self._newest: threading.Thread | None = None
+        """The client's thread, also while it starts or ends."""
+        self._parked_by: int | None = None
+        self._is_telling = False
         _runners.add(self)
 
     @property
@@ -184,10 +98,24 @@ class Runner:
         if os.getpid() != self._process:
             self.resume_in_child()
 
+    @property
+    def can_wait(self) -> bool:
+        """False on the thread of any client, and on one that is forking."""
+        return not (is_client_thread() or self._would_deadlock())
+
+    def _would_deadlock(self) -> bool:
+        self.notice_fork()
+        caller, thread = threading.get_ident(), self._newest
+        return caller == self._parked_by or (thread is not None and caller == thread.ident)
+
+    def _check_thread(self) -> None:
+        if self._would_deadlock():
+            raise FailedPrecondition(_CANNOT_WAIT)
+
     def perform(self, operation: Operation[T], timeout: float) -> T:
         """Send an operation, and sleep until its result arrives; see `Engine.perform`."""
         operation.deadline = time.monotonic() + timeout
-        self.notice_fork()
+        self._check_thread()
         engine = self._engine
         connection = None if engine is None or self._inbox or self._loop is None else engine.idle_connection
         response = None if connection is None else self._line.perform(operation, connection, self._hand_over)
@@ -209,6 +137,7 @@ class Runner:
     def begin(self, operation: Operation[T], timeout: float) -> Callable[[], T]:
         """Send an operation. Returns a function that blocks the calling thread until the operation's result arrives."""
         operation.deadline = time.monotonic() + timeout
+        self._check_thread()
         waiter, engine = self._submit(operation)
         return lambda: operation.convert(self._answer(operation, waiter, engine))
 
@@ -216,7 +145,7 @@ class Runner:
         """Sleep until the result arrives. If a fork stopped the operation before it had an effect, send it again."""
         while True:
             try:
-                return waiter.wait()
+                return result_of(waiter, self._loop, operation.deadline)
             except Cancelled as error:
                 if error.outcome is not Outcome.NOT_APPLIED or not self.goes_on_after([engine]):
                     raise
@@ -230,9 +159,10 @@ class Runner:
             loop = self._running()
             try:
                 self._inbox.append(operation)
-                if not self._told:
-                    self._told = True
+                if not self._told or self._is_telling:  # A signal handler can make a call between these lines.
+                    self._is_telling = self._told = True
                     loop.call_soon_threadsafe(self._submit_all)
+                    self._is_telling = False
             except BaseException:  # Signal handlers can raise any exception.
                 self._told = False  # The event loop might not have been notified.
                 with contextlib.suppress(ValueError):  # The event loop might already have removed the operation.
@@ -240,30 +170,77 @@ class Runner:
                 raise
             return waiter, self._engine
 
-    def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine on the event loop, and sleep until it has ended."""
+    def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+        """Run a coroutine on the event loop, and sleep until it has ended.
+
+        The coroutine must keep its own time limit. `timeout` repeats this limit, in case the event loop is blocked.
+        """
+        self._check_thread()
         call = LoopCall(work)
         try:
-            with self._lock:
-                self._running().call_soon_threadsafe(call.begin, self.usable())
-            return call.wait()
-        except CancelledError:  # The client was closed while the coroutine was not waiting for a response.
-            raise Cancelled("the client was closed before this was done", outcome=Outcome.NOT_APPLIED) from None
+            return self._call(call, timeout)
         except BaseException:
-            call.give_up()  # The waiting thread was interrupted, so no thread needs the result.
+            call.give_up()  # If the waiting thread was interrupted, no thread needs the result.
             raise
 
-    def run_if_open(self, work: Callable[[Engine], Coroutine[Any, Any, None]]) -> None:
-        """Do the same as `run` if the client has an event loop; otherwise do nothing."""
+    def _call(self, call: LoopCall[T], timeout: float | None) -> T:
+        deadline = time.monotonic() + (timeout if isinstance(timeout, int | float) else math.inf)
         with self._lock:
-            if self._thread is None or self._loop is None or self._engine is None:
-                return
-            call = LoopCall(work)
-            self._loop.call_soon_threadsafe(call.begin, self._engine)
-        with contextlib.suppress(CancelledError):  # The event loop might end before the coroutine does.
-            call.wait()
+            loop = self._running()
+            loop.call_soon_threadsafe(call.begin, self.usable())
+        try:
+            result: T = result_of(call.waiter, loop, deadline)
+        except CancelledError:  # The client was closed while the coroutine was not waiting for a response.
+            raise Cancelled("the client was closed before this was done", outcome=Outcome.NOT_APPLIED) from None
+        return result
 
-    def run_anew(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = True) -> T:
+    def finish(self, work: Callable[[Engine], Coroutine[Any, Any, object]], timeout: float = 0.0) -> bool:
+        """Like `run`, for a coroutine that closes or releases something. Every `with` block ends through this method.
+
+        An interrupt does not cancel the coroutine, and the caller waits only if it `can_wait`. The coroutine begins
+        once. Before it first waits, it must leave to a `LoopTask` whatever has to continue after a fork.
+
+        Returns False if a fork has cut the coroutine short.
+        """
+        call = LoopCall(work)
+        if not self.can_wait:
+            self._endings.append(call)
+            if (loop := self._loop) is not None:
+                with contextlib.suppress(RuntimeError):  # The event loop has just ended.
+                    loop.call_soon_threadsafe(self._begin_endings)
+            return True
+        try:
+            self._call(call, timeout)
+        except Cancelled:
+            if not self.goes_on_after([call.engine]):
+                raise
+            return False
+        return True
+
+    def finish_quietly(self, work: Callable[[Engine], Coroutine[Any, Any, object]], timeout: float = 0.0) -> None:
+        """Like `finish`, without an error if the client is closed or its event loop is blocked."""
+        if not self._closed:
+            with contextlib.suppress(Cancelled, LoopBlocked):
+                self.finish(work, timeout)
+
+    def run_if_open(self, work: Callable[[Engine], Coroutine[Any, Any, None]]) -> None:
+        """Like `finish_quietly`, but do nothing if the client has neither an event loop nor tasks."""
+        self.notice_fork()
+        if self._newest is not None or self._users:
+            self.finish_quietly(work)
+
+    def _begin_endings(self) -> None:
+        engine = self._engine
+        while self._endings and engine is not None and not engine.is_closed:
+            self._endings.popleft().begin(engine)
+
+    def run_anew(
+        self,
+        work: Callable[[Engine], Coroutine[Any, Any, T]],
+        timeout: float | None = None,
+        *,
+        is_repeatable: bool = True,
+    ) -> T:
         """Like `run`, but run the coroutine again on the new event loop if a fork has interrupted it.
 
         With `is_repeatable=False`, this happens only if it had no effect.
@@ -276,7 +253,7 @@ class Runner:
                 return await work(engine)
 
             try:
-                return self.run(begin)
+                return self.run(begin, timeout)
             except Cancelled as error:
                 may_repeat = is_repeatable or error.outcome is Outcome.NOT_APPLIED
                 if not (may_repeat and self.goes_on_after(began_on)):
@@ -302,35 +279,9 @@ class Runner:
         if not is_parked:  # Otherwise, the engine after the fork starts the task.
             user.use(self.usable())
 
-    def defer(self, user: LoopTask) -> None:
-        """Like `add`, but on any thread, and the task starts after `DEFER_S`. Successive calls share one timer."""
-        with self._lock:
-            loop, engine = self._running(), self.usable()
-            self._users.add(user)
-            self._deferred[user] = time.monotonic() + DEFER_S
-            if self._looks_on is not engine:
-                loop.call_soon_threadsafe(self._look_soon, engine)
-
-    def _look_soon(self, engine: Engine, delay_s: float = 0.0) -> None:
-        if self._looks_on is not engine:
-            self._looks_on = engine
-            asyncio.get_running_loop().call_later(delay_s, self._start_due, engine)
-
-    def _start_due(self, engine: Engine) -> None:
-        self._looks_on = None  # First, so that a task that is deferred meanwhile wakes the loop again.
-        if engine.is_closed:
-            return
-        for user, due_at in self._deferred.copy().items():
-            if (left_s := due_at - time.monotonic()) > 0:
-                self._look_soon(engine, left_s)
-                return
-            if self._deferred.pop(user, None) is not None:
-                user.use(engine)
-
     def discard(self, user: LoopTask) -> None:
         """Remove a task, so that it does not restart after a fork."""
         self._users.discard(user)
-        self._deferred.pop(user, None)
 
     @property
     def has_compound_commands(self) -> bool:
@@ -343,6 +294,12 @@ class Runner:
 
     def close(self) -> None:
         """Stop the thread. This method can be called several times."""
+        if self.can_wait:
+            self._close()
+        else:
+            self.forget()
+
+    def _close(self) -> None:
         with self._lock:
             self._closed = True
             self._end()
@@ -355,7 +312,7 @@ class Runner:
         self._closed = True
         if self._lock.acquire(blocking=False):
             try:
-                self.close()
+                self._close()
             finally:
                 self._lock.release()
         else:
@@ -364,12 +321,12 @@ class Runner:
     def park(self) -> None:
         """Prepare for a fork. Finish the calls, end the thread, and block further calls until `resume` is called."""
         self._lock.acquire()
-        self._drain_s = PARK_S
+        self._drain_s, self._parked_by = PARK_S, threading.get_ident()
         self._end()
 
     def resume(self) -> None:
         """In the parent process after a fork, allow calls again, and restart the tasks of this client."""
-        self._drain_s = 0.0
+        self._drain_s, self._parked_by = 0.0, None
         try:
             if self._users and not self._closed:
                 with contextlib.suppress(Cancelled):  # Garbage collection might have closed the client.
@@ -389,8 +346,8 @@ class Runner:
             self._line.abort()
             self._line = DirectLine(self._access)
             self._inbox, self._told, self._drain_s = deque(), False, 0.0
-            self._deferred = {}
-            self._users = {user for user in self._users if user.leave_to_parent()}
+            self._endings, self._newest, self._parked_by = deque(), None, None
+            self._users = {user for user in list(self._users) if user.leave_to_parent()}
             self._process, self._locks = process, {process: self._locks[process]}
             if self._users and not self._closed:
                 with contextlib.suppress(Cancelled):  # Garbage collection might have closed the client.
@@ -406,18 +363,24 @@ class Runner:
             check_threads()  # gevent or eventlet might have replaced Python's threads by now.
             beginning = LoopStart()
             self._cannot_begin = False
-            thread = threading.Thread(target=self._main, args=(beginning,), name="raftkv-client", daemon=True)
+            thread = self._newest = ClientThread(
+                target=self._main, args=(beginning,), name="raftkv-client", daemon=True
+            )
             try:
                 thread.start()
                 beginning.is_there.acquire()
                 if beginning.error is not None:
                     raise beginning.error
+                if self._newest is not thread:  # A signal handler or finalizer has started the client meanwhile.
+                    beginning.give_up()
+                    return self._running()
                 self._loop, self._engine, self._stop = beginning.loop, beginning.engine, beginning.stop
                 if self._loop is not None:
                     self._loop.call_soon_threadsafe(self._restart_users)
                 self._thread = thread
             except BaseException as error:  # Signal handlers can raise any exception.
-                self._thread = None
+                if self._newest is thread:
+                    self._thread = self._newest = None
                 beginning.give_up()
                 if isinstance(error, RuntimeError) or error is beginning.error:
                     # The error text is usually "can't create new thread at interpreter shutdown" or "Too many open
@@ -452,6 +415,8 @@ class Runner:
             return
         with runner:
             runner.run(self._serve(beginning))
+        if self._newest is threading.current_thread():  # A later thread can get the same identifier.
+            self._newest = None
 
     async def _serve(self, beginning: LoopStart) -> None:
         stop = asyncio.Event()
@@ -469,6 +434,7 @@ class Runner:
         """Restart the tasks on a new event loop. They need `usable`, so `_engine` must be set."""
         for user in list(self._users):
             user.use(self.usable())
+        self._begin_endings()
 
     def _end_users(self) -> list[Operation[None]]:
         """End the tasks of the closed client. Returns their last requests, for example to revoke leases."""

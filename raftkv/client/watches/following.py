@@ -16,6 +16,7 @@ from raftkv.client.limits import checked_patience
 from raftkv.client.pages import Pages
 from raftkv.client.sending import SendingClient, take_error
 from raftkv.client.threads.forwarding import described_by, finished, forwarded, settled
+from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchEvent
@@ -66,16 +67,17 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
                 passed to `follow`.
             Cancelled: this object or its client is closed.
         """
+        left_s = countdown(timeout)
         while True:
             if self._watch is None:
-                batch = await self._read(timeout)
+                batch = await self._read(timeout, left_s)
                 if self._closed:  # `close` was called before the watch was created.
                     await self.close()
                 if batch is not None:
                     return batch
             assert self._watch is not None
             try:
-                return self._followed.take(await settled(self._watch.next(timeout=timeout)))
+                return self._followed.take(await settled(self._watch.next(timeout=left_s())))
             except Compacted:
                 self._watch = None
                 self._followed.is_lost = True
@@ -86,14 +88,14 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
         if self._watch is not None:
             await settled(self._watch.close())
 
-    async def _read(self, timeout: float | None) -> WatchBatch | None:
+    async def _read(self, timeout: float | None, left_s: Callable[[], float | None]) -> WatchBatch | None:
         state = self._followed
         while True:
             if self._closed:
                 raise Cancelled("the follow is closed")
             try:
                 revision, items = await self._client.sender.run(
-                    lambda engine: self._reading.wait(engine, state.read_at, timeout), is_repeatable=True
+                    lambda engine: self._reading.wait(engine, state.read_at, left_s()), timeout, is_repeatable=True
                 )
                 break
             except Compacted:

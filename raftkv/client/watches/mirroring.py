@@ -22,6 +22,7 @@ from raftkv.client.limits import checked_patience
 from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages
 from raftkv.client.threads.forwarding import described_by
+from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.threads.ordered_calls import OrderedCalls
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
@@ -76,6 +77,7 @@ class MirrorTask:
         self.revision = 0
         self.is_stale = False
         self._allows_stale = allow_stale
+        self._is_dropped = False
         self._home = home
         self._convert = CODECS[codec] if isinstance(codec, str) else codec
         self._timeout = timeout
@@ -132,6 +134,8 @@ class MirrorTask:
             self._task.cancel()
         self._waiting.clear()
         self._task = engine.spawn(self._run(engine))
+        if self._is_dropped:
+            self.stop()
 
     def end_with_client(self) -> Operation[None] | None:
         """Do nothing, because the task that updates the mirror ends with the client's engine."""
@@ -143,6 +147,7 @@ class MirrorTask:
 
     def stop_soon(self) -> None:
         """End the task. This method can be called on any thread."""
+        self._is_dropped = True  # During a fork, there is no event loop.
         if self._task is not None:
             with contextlib.suppress(RuntimeError):  # If the event loop is closed, the task has already ended.
                 self._task.get_loop().call_soon_threadsafe(self.stop)
@@ -333,7 +338,8 @@ class Mirror(_MirrorValues, Closing):
 
     @described_by(AsyncMirror.wait)
     def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:
-        return self._runner.run_anew(lambda _: self._task.wait(revision, timeout))
+        left_s = countdown(timeout)
+        return self._runner.run_anew(lambda _: self._task.wait(revision, left_s()), timeout)
 
     def close(self) -> None:
         """Stop updating. After this call, the dictionary keeps its last values."""
@@ -370,7 +376,7 @@ def mirror_in_thread(
         await task.start()
         return Mirror(task, runner)
 
-    return runner.run_anew(start)
+    return runner.run_anew(start, timeout)
 
 
 class _OnEngine:
@@ -380,7 +386,9 @@ class _OnEngine:
         self._engine = engine
         self.sender: Any = self
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], *, is_repeatable: bool = False) -> T:
+    async def run(
+        self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None, *, is_repeatable: bool = False
+    ) -> T:
         return await work(self._engine)
 
     def watch(self, *, prefix: bytes, revision: int, timeout: float) -> AsyncWatch:

@@ -13,6 +13,7 @@ from raftkv.client.closing import AsyncFeed, Feed
 from raftkv.client.limits import checked_patience
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by
+from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
@@ -195,7 +196,7 @@ class Watch(Feed[WatchBatch]):
         self._watch: AsyncWatch | None = None
         if not cursor.knows_beginning:
             with contextlib.suppress(RequestError):  # The `with` block of the watch raises the same error later.
-                runner.run_anew(self._see_beginning)
+                runner.run_anew(self._see_beginning, timeout)
 
     async def _see_beginning(self, engine: Engine) -> None:
         """Read the revision after which the watch begins, within `BEGINNING_S`. This is done now, because the `with`
@@ -214,21 +215,22 @@ class Watch(Feed[WatchBatch]):
     @described_by(AsyncWatch.next)
     def next(self, *, timeout: float | None = None) -> WatchBatch:
         if not self._batches:
+            left_s = countdown(timeout)
 
             async def fetch(watch: AsyncWatch) -> None:
-                first = await watch.next(timeout=timeout)
+                first = await watch.next(timeout=left_s())
                 # Store the batches in this object instead of returning them. If a signal interrupted the waiting
                 # thread, returned batches would be lost.
                 self._batches.extend((first, *watch.buffered()))
 
-            self._run(fetch)
+            self._run(fetch, timeout)
         batch = self._batches.popleft()
         self._given_revision = max(self._given_revision, batch.revision)
         return batch
 
     @described_by(AsyncWatch.request_progress)
     def request_progress(self) -> None:
-        self._run(AsyncWatch.request_progress)
+        self._run(AsyncWatch.request_progress, self._timeout)
 
     @described_by(AsyncWatch.close)
     def close(self) -> None:
@@ -242,7 +244,7 @@ class Watch(Feed[WatchBatch]):
 
     def __enter__(self) -> Self:
         try:
-            self._run(AsyncWatch.start)
+            self._run(AsyncWatch.start, self._timeout)
         except BaseException:
             # The exception usually comes from a signal handler, for example after Ctrl-C. Python does not call
             # `__exit__` if `__enter__` fails, so the watch must be closed here.
@@ -258,7 +260,7 @@ class Watch(Feed[WatchBatch]):
     def _has_unread(self) -> bool:
         return bool(self._batches)
 
-    def _run(self, work: Callable[[AsyncWatch], Coroutine[Any, Any, T]]) -> T:
+    def _run(self, work: Callable[[AsyncWatch], Coroutine[Any, Any, T]], timeout: float | None) -> T:
         async def with_watch(engine: Engine) -> T:
             # The method `_close` runs on the same event loop as this function, so the two never run at the same time.
             # If `_close` has already run, this function raises an error. If `_close` runs later, it also closes the
@@ -269,7 +271,7 @@ class Watch(Feed[WatchBatch]):
 
         while True:
             try:
-                return self._runner.run(with_watch)
+                return self._runner.run(with_watch, timeout)
             except Cancelled:
                 # If a fork has ended the event loop during this call, repeat the call on the new event loop.
                 if self._closed or not self._runner.goes_on_after([self._engine]):
