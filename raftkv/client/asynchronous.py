@@ -17,6 +17,7 @@ from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.electing import AsyncElection
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.registering import AsyncRegistration, Presence
 from raftkv.client.limits import Limits
 from raftkv.client.pages import Pages
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules, Duration
@@ -562,6 +563,29 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             RequestError: the lease was not granted.
         """
         return AsyncLease(self.sender.home, ttl, timeout=self.sender.seconds(timeout), on_lost=on_lost, renew=renew)
+
+    def register(
+        self, key: Key, value: Value, *, ttl: int = 10, timeout: float | None = None
+    ) -> AbstractAsyncContextManager[None]:
+        """Keep a key present while a block runs, so that other processes can find this one.
+
+            async with kv.register("running/web-1", "10.0.0.7:8000"):
+                await serve()
+
+        If the key expires during an outage or is deleted, the client puts it again, and logs both events. If another
+        process registers the same key, this one leaves it alone until it is deleted, and also at the end of the block.
+
+        Args:
+            key: bytes, or text that is encoded as UTF-8. An existing value is replaced when the block begins.
+            value: as for `put`.
+            ttl: seconds after which the key of a dead process is deleted.
+            timeout: seconds for the first put, and for the removal.
+
+        Raises (when entered):
+            RequestError: the key could not be stored.
+        """
+        home = self.sender.home
+        return AsyncRegistration(home, Presence(home, key, value, ttl, self.sender.seconds(timeout)))
 
     async def leases(self, *, timeout: float | None = None) -> tuple[int, ...]:
         """Return the IDs of all leases."""

@@ -15,6 +15,7 @@ from raftkv.client.closing import Closing
 from raftkv.client.coordination.electing import Election
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.locking import Lock
+from raftkv.client.coordination.registering import Presence, Registration
 from raftkv.client.limits import DEFAULT_TIMEOUT_S as DEFAULT_TIMEOUT_S
 from raftkv.client.limits import Limits
 from raftkv.client.maintenance import Maintenance
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from raftkv.client.transport.grpcio_channel import GrpcioChannels
 
 T = TypeVar("T")
-U = TypeVar("U", Watch, Lease, Lock, Election, Mirror)
+U = TypeVar("U", Watch, Lease, Lock, Election, Mirror, Registration)
 
 
 class Range(Iterator[KeyValue]):
@@ -198,6 +199,13 @@ class Client(Closing):
     ) -> Lease:
         seconds = self.sender.seconds(timeout)
         return self._kept(Lease(self.sender.runner, ttl, timeout=seconds, on_lost=on_lost, renew=renew))
+
+    @described_by(AsyncClient.register)
+    def register(
+        self, key: Key, value: Value, *, ttl: int = 10, timeout: float | None = None
+    ) -> AbstractContextManager[None]:
+        runner = self.sender.runner
+        return self._kept(Registration(runner, Presence(runner, key, value, ttl, self.sender.seconds(timeout))))
 
     @described_by(AsyncClient.lock)
     def lock(

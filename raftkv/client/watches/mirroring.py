@@ -11,6 +11,8 @@ import asyncio
 import contextlib
 import json
 import logging
+import math
+import time
 import weakref
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import Any, Final, Literal, TypeVar
@@ -78,6 +80,8 @@ class MirrorTask:
         self.is_stale = False
         self._allows_stale = allow_stale
         self._is_dropped = False
+        self._read_at = -math.inf
+        self._source: _OnEngine | None = None
         self._home = home
         self._convert = CODECS[codec] if isinstance(codec, str) else codec
         self._timeout = timeout
@@ -87,6 +91,12 @@ class MirrorTask:
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self._task: asyncio.Task[None] | None = None
         self._first_read: asyncio.Future[None] | None = None
+
+    @property
+    def current_at(self) -> float:
+        """`time.monotonic()` at which the values were last known to be current."""
+        watch = None if self._source is None else self._source.last_watch
+        return self._read_at if watch is None else max(self._read_at, watch.served_at)
 
     async def start(self) -> None:
         """Read all keys, and update the values in the background from then on.
@@ -153,13 +163,15 @@ class MirrorTask:
                 self._task.get_loop().call_soon_threadsafe(self.stop)
 
     async def _run(self, engine: Engine) -> None:
-        first_read = self._first_read
+        first_read, source = self._first_read, _OnEngine(engine)
+        self._read_at, self._source = self.current_at, source
         while True:
             try:
-                async with AsyncFollow(_OnEngine(engine), followed(None, self.prefix), 0, self._timeout) as follow:
+                async with AsyncFollow(source, followed(None, self.prefix), 0, self._timeout) as follow:
                     async for batch in follow:
                         self.is_stale = False
                         self._take(batch, follow.state)
+                        self._read_at = time.monotonic()
                         if first_read is not None and not first_read.done():
                             first_read.set_result(None)
             except RequestError as error:
@@ -261,6 +273,16 @@ class _MirrorValues(Mapping[str, Any]):
     def is_stale(self) -> bool:
         """Whether the mirror has begun without a quorum (`allow_stale`), and has not reached one since."""
         return self._task.is_stale
+
+    @property
+    def age(self) -> float:
+        """Seconds since the values were last known to be current; infinite while `is_stale`. Sends no request.
+
+        It stays below about two seconds while a member with a leader serves the mirror, even if nothing changes. A
+        member needs a few election timeouts to notice that it has lost its leader, and this time is not counted.
+        """
+        current_at = self._task.current_at
+        return time.monotonic() - current_at
 
     @property
     def errors(self) -> Mapping[str, Exception]:
@@ -385,6 +407,7 @@ class _OnEngine:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self.sender: Any = self
+        self.last_watch: AsyncWatch | None = None
 
     async def run(
         self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None, *, is_repeatable: bool = False
@@ -393,4 +416,5 @@ class _OnEngine:
 
     def watch(self, *, prefix: bytes, revision: int, timeout: float) -> AsyncWatch:
         request = watch_request(None, None, prefix=prefix, revision=revision, previous=False, only=None)
-        return AsyncWatch(self._engine.watch_pool, WatchCursor(request, progress=False), timeout)
+        self.last_watch = AsyncWatch(self._engine.watch_pool, WatchCursor(request, progress=False), timeout)
+        return self.last_watch

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import Awaitable
 from typing import Final
 
+from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import failure_of
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, WatchEvent
 from raftkv.client.watches.watch_pool import FINAL, WatchPool
@@ -96,6 +98,8 @@ class WatchTask:
         self._task: asyncio.Task[None] | None = None
         self._place: Place | None = None
         """The watch on the current server's stream."""
+        self._connection: Connection | None = None
+        self._served_until = -math.inf
         self._left: asyncio.Future[End | RequestError | None]
         """Completed when the current stream no longer serves the watch. The result is the error that has ended the
         watch, or the argument of `parted`.
@@ -105,6 +109,14 @@ class WatchTask:
     def why(self) -> str:
         """Return why no server has accepted the watch."""
         return self.trouble or ("" if self._pool is None else self._pool.trouble)
+
+    @property
+    def served_at(self) -> float:
+        """`time.monotonic()` of the last message from a server that had accepted this watch. Any thread can read it."""
+        place, connection = self._place, self._connection
+        if place is None or place.watch_id is None or connection is None:
+            return self._served_until
+        return max(self._served_until, connection.answered_at)
 
     def begin(self, pool: WatchPool) -> None:
         """Start the task that receives events."""
@@ -188,14 +200,16 @@ class WatchTask:
     async def _follow(self, stream: WatchStream) -> bool:
         """Receive events until the stream ends or the buffer is full. Returns whether the server accepted the watch."""
         self._left = asyncio.get_running_loop().create_future()
+        self._connection = stream.connection
         place = self._place = stream.add(self, self.cursor.request())
         if self._is_owed_progress:
             place.request_progress()
         try:
             why = await self._left
         finally:
+            self._served_until = self.served_at
             place.leave()
-            self._place = None
+            self._place = self._connection = None
         if why is None:
             while not self.buffer.has_room:
                 self._room.clear()

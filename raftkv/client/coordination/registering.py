@@ -1,0 +1,171 @@
+"""Keeps a key present while a block runs, for service discovery.
+
+    put on a new lease ─► watch ─► key deleted, or lease lost ─► put again, unless another process has the key
+                            ▲───────────────────────────────────────┘
+
+The first put replaces any value, because a restarted process must not wait for the TTL of its predecessor. The key is
+only ever deleted together with its lease, so the key of a successor stays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial
+from typing import Final
+
+from raftkv.client import calls
+from raftkv.client.calls import Key, Value, to_bytes
+from raftkv.client.coordination.key_queue import watch_from
+from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
+from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, repeated
+from raftkv.client.threads.blocks import guarded, if_interrupted
+from raftkv.client.threads.runner import Runner
+from raftkv.client.transaction import OPERATIONS, KeyReference, TxnBuilder
+from raftkv.client.transport.engine import Engine
+from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost, NotFound, RequestError, Unavailable
+from raftkv.pb import rpc_pb2
+
+REJECTED_S: Final = 1.0
+"""Pause after the store has rejected a request, for example because it is full."""
+
+
+class Presence:
+    """The `LoopTask` that keeps the key of one block present."""
+
+    def __init__(self, home: EngineProvider, key: Key, value: Value, ttl: int, timeout: float) -> None:
+        self.timeout = timeout
+        self._home = home
+        self._key = to_bytes(key)
+        self._value = to_bytes(value, "value")
+        self._new_lease = partial(AsyncLease, home, checked_ttl(ttl), timeout=timeout, goes_with_client=True)
+        self._lease = self._new_lease()
+        self._own_leases: set[int] = set()
+        """The leases to which the key might be attached. After an outage, the store still has the lost one."""
+        self._trouble = ""
+        self._task: asyncio.Task[None] | None = None
+        self._was_entered = False
+
+    def enter_once(self) -> None:
+        if self._was_entered:
+            raise RuntimeError("a registration serves one block: call register again")
+        self._was_entered = True
+
+    async def start(self) -> None:
+        """Put the key, and keep it present from then on."""
+        end = time.monotonic() + self.timeout
+        lease = self._lease = self._new_lease()
+        try:
+            await lease.start()
+            self._own_leases = {lease.id}
+            put = partial(calls.put, self._key, self._value, lease=lease.id)
+            await repeated(self._home, put, end - time.monotonic())
+            self._home.add(self)
+        except BaseException:
+            await self.abandon()
+            raise
+
+    async def stop(self) -> None:
+        """Remove the key, unless another process has replaced it."""
+        self._end_task()
+        await self._lease.release()
+
+    async def abandon(self) -> None:
+        """Like `stop`, without waiting for a server."""
+        self._end_task()
+        if self._lease.is_granted and not self._lease.validity.is_over:
+            self._lease.revoke_soon("its registration has ended")
+
+    def _end_task(self) -> None:
+        self._home.discard(self)
+        if self._task is not None:
+            self._task.cancel()
+
+    def use(self, engine: Engine) -> None:
+        self._task = engine.spawn(self._run(engine))
+
+    def end_with_client(self) -> None:
+        """Do nothing, because the key ends with its lease."""
+
+    def leave_to_parent(self) -> None:
+        self._task = None
+
+    async def _run(self, engine: Engine) -> None:
+        while not engine.is_closed:
+            lease = self._lease
+            try:
+                await lease.start()
+                await lease.while_ours(self._keep(lease.id))
+            except (LeaseLost, NotFound):
+                self._report("its lease has expired or was revoked")
+                lease.validity.end("the server reports that it expired or was revoked", is_lost=True)
+                self._lease = self._new_lease()
+            except (Unavailable, DeadlineExceeded, Compacted):
+                await asyncio.sleep(PAUSE_S)
+            except RequestError as error:
+                if not engine.is_closed:
+                    self._report(error.message)
+                    await asyncio.sleep(REJECTED_S)
+
+    async def _keep(self, lease_id: int) -> None:
+        """Put the key again if that is necessary, and wait for its next change."""
+        request = rpc_pb2.RangeRequest(key=self._key)
+        found = await repeated(self._home, lambda: calls.range_page(request), self.timeout)
+        item = found.first
+        if item is not None and item.lease == lease_id:
+            self._own_leases = {lease_id}
+            if self._trouble:
+                log.warning("%r is registered again", self._key)
+                self._trouble = ""
+        elif item is not None and item.lease not in self._own_leases:
+            self._report("another client has replaced the key")
+        else:
+            self._report(self._trouble or "the key was deleted")
+            self._own_leases.add(lease_id)
+            is_unchanged = KeyReference(self._key).mod_revision == (0 if item is None else item.mod_revision)
+            txn = TxnBuilder().when(is_unchanged).then(OPERATIONS.put(self._key, self._value, lease=lease_id))
+            await repeated(self._home, lambda: calls.txn(txn.request), self.timeout)
+            return
+        async with watch_from(self._home, found.revision + 1, key=self._key) as events:
+            await events.next()
+
+    def _report(self, trouble: str) -> None:
+        if trouble != self._trouble:
+            log.warning("the registration of %r is lost: %s", self._key, trouble)
+            self._trouble = trouble
+
+
+class AsyncRegistration:
+    """The context manager of `AsyncClient.register`."""
+
+    def __init__(self, home: EngineProvider, presence: Presence) -> None:
+        self._home = home
+        self._presence = presence
+
+    async def __aenter__(self) -> None:
+        self._presence.enter_once()
+        await self._presence.start()
+
+    async def __aexit__(self, *_: object) -> None:
+        await end_block(self._home, self._presence.stop)
+
+
+class Registration:
+    """The context manager of `Client.register`."""
+
+    client: object = None
+    """Reference to the client, which keeps the client open while this object exists."""
+
+    def __init__(self, runner: Runner, presence: Presence) -> None:
+        self._runner = runner
+        self._presence = presence
+
+    def __enter__(self) -> None:
+        runner, presence = self._runner, self._presence
+        presence.enter_once()
+        if_interrupted(self, lambda: runner.run_if_open(lambda _: presence.abandon()))
+        runner.run_anew(lambda _: presence.start(), presence.timeout)
+
+    @guarded
+    def __exit__(self, *_: object) -> None:
+        self._runner.finish_quietly(lambda _: self._presence.stop(), self._presence.timeout)
