@@ -20,8 +20,9 @@ answered in any order (`services/batch_stream.py`).
 | `services/` | the RPCs, one service per file; `all_services.py` creates them |
 | `calls/`, `auth/` | what all RPCs share: dispatch, deadlines, limits, and the identity of the caller |
 | `queues/` | locks and elections: queues of keys, built from ordinary transactions, watches and leases |
-| `background/` | background tasks, such as the alarms NOSPACE and CORRUPT; `tasks.py` lists them |
-| `profiles.py`, `capacity.py` | the flags and the limits that a quorum of the voters supports |
+| `background/` | background tasks, such as the alarm CORRUPT; `tasks.py` lists them |
+| `profiles.py` | the flags and the limits that a quorum of the voters supports |
+| `space/` | what happens when the store fills up |
 | `gateway/`, `metrics/`, `page/` | plain HTTP, with an interface to the server in `sources.py` |
 | `server.py` | starts and stops a whole node: directories, log, state machine, core, transport and the above |
 

@@ -13,10 +13,10 @@ from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.pb import store_pb2
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.capacity import Capacity
 from raftkv.server.drill_faults import DrillFaults
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.profiles import Profiles
+from raftkv.server.space.capacity import Capacity
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
 from raftkv.system.disk import PinnedDirectory

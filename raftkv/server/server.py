@@ -40,7 +40,6 @@ from raftkv.server.background.only_voter import STARTING, must_wait
 from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.capacity import Capacity, OwnProfile
 from raftkv.server.certificates import open_peer_tls, open_tls
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
 from raftkv.server.lineage_guard import LineageGuard
@@ -56,6 +55,7 @@ from raftkv.server.profiles import Profiles
 from raftkv.server.readiness import wait_until_ready
 from raftkv.server.services.all_services import AllServices
 from raftkv.server.sources import MakeAnswers, Sources
+from raftkv.server.space.capacity import Capacity, OwnProfile
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.machine import Bootstrap, MemberTable, StateMachine
 from raftkv.state.machine.members import after_entries

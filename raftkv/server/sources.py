@@ -13,9 +13,9 @@ from raftkv.node import Node
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.dispatch import Services
-from raftkv.server.capacity import Capacity
 from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
+from raftkv.server.space.capacity import Capacity
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
 from raftkv.transport import PeerTransport

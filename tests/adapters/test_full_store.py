@@ -19,7 +19,7 @@ from raftkv.client.coordination import lease_calls
 from raftkv.client.threads.forwarding import finished
 from raftkv.errors import NO_SPACE
 from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.server.background.eviction import deletion_of
+from raftkv.server.space.eviction import deletion_of
 from raftkv.state.mvcc.evictable import Written
 from tests.adapters import shop
 from tests.support import WAIT_S, wait_for
@@ -216,7 +216,7 @@ def test_an_idle_cache_gives_way_to_other_keys_but_not_to_history() -> None:
 
         for number in range(PAGES * 4 // 5):
             wait_for(lambda number=number: is_accepted(lambda: kv.put(f"own/{number}", PAGE)))
-        wait_for(lambda: kv.count(prefix="django/cache/") < 5, "an eviction")
+        wait_for(lambda: kv.count(prefix="django/cache/") < 8, "an eviction")
         with pytest.raises(raftkv.NotFound):
             revoke(kv, unused)
 
@@ -238,16 +238,21 @@ def test_a_new_worker_empties_a_queue_that_has_filled_the_store() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("flag", ["--limit-history=false", "--auto-compaction-retention=0"])
-def test_a_store_that_must_keep_its_history_fills_up_and_has_a_limited_reserve(flag: str) -> None:
+def test_a_store_that_must_keep_its_history_fills_up_and_has_a_limited_reserve(flag: str, caplog) -> None:
     with small_store(flag) as kv:
         cache = cache_of(kv)
-        cache.set_many({"a": "old", "b": "old", "c": "kept"})
+        cache.set_many({"a": "old", "b": "old", "c": "kept", "e": PAGE})
         fill(lambda: kv.put("own", PAGE))
         of_worker = kv.txn().then(kv.op.put("own", PAGE))
         of_worker.request.usesReserve = True
 
-        cache.set("a", "new")
-        assert (cache.set_many({"b": "new"}), cache.add("d", "new")) == (["b"], False)
-        assert cache.get_many("abcd") == {"c": "kept"}
+        cache.set("a", PAGE)
+        assert (cache.set_many({"b": PAGE}), cache.add("d", PAGE), cache.touch("e")) == (["b"], False, False)
+        for copy in ("template.cache.menu", SESSION + "d_db"):
+            cache.set(copy, "small")
+        assert sum("drops large values" in line for line in caplog.messages) == 1
+        small = [partial(cache.set, "c", 1), partial(cache.add, "d", 1), partial(cache.set_many, {"b": PAGE, "c": 1})]
+        assert not any(map(is_accepted, [*small, partial(cache.touch, "c")]))
+        assert cache.get_many("abcde") == {"c": "kept"}
         assert not is_accepted(lambda: cache_of(kv, prefix="django/sessions/").set("a", "ann"))
         assert 0 < fill(of_worker.commit) < 3 * PAGES

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import math
 import pickle
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -9,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NoReturn
+from weakref import WeakKeyDictionary
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -17,11 +20,13 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from raftkv.adapters.clients import Store
 from raftkv.adapters.entries import NEVER, Entry, add, entry_in, update
 from raftkv.adapters.outages import fails_fast
-from raftkv.client import KeyValue
+from raftkv.client import Client, KeyValue
 from raftkv.client.bulk import CHUNK_ROWS
 from raftkv.client.ttl_leases import KEYS_MAX
 from raftkv.errors import NO_SPACE, DeadlineExceeded, RequestError, ResourceExhausted, Unavailable
-from raftkv.pb.evictable import ENDLESS_S
+from raftkv.pb.evictable import ENDLESS_S, SMALL_BYTES_MAX
+
+log = logging.getLogger("raftkv.client")
 
 PREFIX: Final = "django/cache/"
 SESSIONS_PREFIX: Final = "django/sessions/"
@@ -29,6 +34,11 @@ SESSIONS_PREFIX: Final = "django/sessions/"
 _INT_HEAD: Final = b"I"
 _INT_TAIL: Final = b"\n."
 """Protocol 0 pickles an integer as decimal text between these two, to which the store can add."""
+WARN_EVERY_S: Final = 60.0
+_PAGES: Final = ("views.decorators.cache.", "template.cache.")
+_CACHED_DB: Final = "django.contrib.sessions.cached_db"
+_warned_at: Final = WeakKeyDictionary[Client, float]()
+"""When a dropped value was last logged. Django creates a cache object for each thread or request."""
 
 
 class UnreadSession(dict[str, Any]):
@@ -78,7 +88,9 @@ class RaftkvCache(BaseCache):
     def set(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         name, entry = self._key(key, version), Entry(_pickled(value), self._expires_at(timeout))
         try:
-            self._write([key], version, entry, lambda lease: self._store.kv.put(name, bytes(entry), lease=lease))
+            self._write(
+                [key], version, lambda: entry, lambda lease: self._store.kv.put(name, bytes(entry), lease=lease)
+            )
         except RequestError as error:
             if not _is_skipped(key, error):
                 raise
@@ -87,29 +99,33 @@ class RaftkvCache(BaseCache):
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[str]:
         def put(keys: list[str], lease: int) -> int:
-            return self._store.kv.put_many({self._key(key, version): rows[key] for key in keys}, lease=lease)
+            return self._store.kv.put_many({self._key(key, version): bytes(rows[key]) for key in keys}, lease=lease)
 
-        empty = Entry(b"", self._expires_at(timeout))
-        rows = {key: bytes(replace(empty, data=_pickled(value))) for key, value in data.items()}
-        left, refused = iter(rows), list[str]()
-        while chunk := list(islice(left, KEYS_MAX)):
-            if self._write(chunk, version, empty, partial(put, chunk)) is None:
-                refused += chunk
+        expires_at, refused = self._expires_at(timeout), list[str]()
+        rows = {key: Entry(_pickled(value), expires_at) for key, value in data.items()}
+        for may_drop in (False, True):  # A large value must not take small ones with it.
+            left = iter([key for key, entry in rows.items() if _may_drop(key, entry) is may_drop])
+            while chunk := list(islice(left, KEYS_MAX)):
+                if self._write(chunk, version, lambda: rows[chunk[0]], partial(put, chunk)) is None:
+                    refused += chunk
         return refused
 
     def add(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         new = Entry(_pickled(value), self._expires_at(timeout))
         write = partial(update, self._store.kv, self._key(key, version), lambda old: None if entry_in(old) else new)
-        return self._write([key], version, new, write, replaces=False) is not None
+        return self._write([key], version, lambda: new, write, replaces=False) is not None
 
     def touch(self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         def touched(item: KeyValue | None) -> Entry | None:
-            old = entry_in(item)
-            return None if old is None else replace(empty, data=old.data)
+            nonlocal new
+            if (old := entry_in(item)) is None:
+                return None
+            new = replace(new, data=old.data)
+            return new
 
-        empty = Entry(b"", self._expires_at(timeout))
+        new = Entry(b"", self._expires_at(timeout))
         write = partial(update, self._store.kv, self._key(key, version), touched)
-        return self._write([key], version, empty, write) is not None
+        return self._write([key], version, lambda: new, write) is not None
 
     @fails_fast
     def incr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
@@ -154,22 +170,27 @@ class RaftkvCache(BaseCache):
         self,
         keys: list[str],
         version: int | None,
-        entry: Entry,
+        entry: Callable[[], Entry],
         write: Callable[[int], object],
         *,
         replaces: bool = True,
     ) -> object:
-        """Call `write` with a lease that outlasts `entry`, and return its result. If evictable keys find no room, delete
-        the entries that they would replace, and return None.
+        """Call `write` with a lease that outlasts the entries, and return its result. If they find no room and may be
+        dropped, delete those that they would replace, and return None.
+
+        `entry` returns the entry of the first key. `touch` learns its data only during the write.
         """
-        is_evictable, ttl = self._evicts and not any(map(_is_session, keys)), entry.ttl
+        is_evictable, ttl = self._evicts and not any(map(_is_session, keys)), entry().ttl
         if ttl is None and not is_evictable:
             return write(0)
         try:
             return self._store.with_lease(ttl or ENDLESS_S, write, is_evictable=is_evictable, keys=len(keys))
         except ResourceExhausted as error:
-            if not (is_evictable and error.message == NO_SPACE):
+            if not (is_evictable and error.message == NO_SPACE and _may_drop(keys[0], entry())):
                 raise
+        if time.monotonic() >= _warned_at.get(self._store.kv, -math.inf) + WARN_EVERY_S:
+            _warned_at[self._store.kv] = time.monotonic()
+            log.warning("the store is almost full: the cache %s drops large values and pages", self._store.prefix)
         if replaces:
             self.delete_many(keys, version)
         return None
@@ -185,16 +206,24 @@ class RaftkvCache(BaseCache):
         return time.time() + float(seconds) if seconds > 0 else 0.0
 
 
+def _may_drop(key: object, entry: Entry) -> bool:
+    """Return whether an entry is large, or one of Django's own copies of a page or of a session in the database.
+
+    No view could handle the errors of those. `cached_db` ignores them, and would then read an outdated session.
+    """
+    return len(bytes(entry)) > SMALL_BYTES_MAX or str(key).startswith((*_PAGES, _CACHED_DB))
+
+
 def _is_skipped(key: object, error: RequestError) -> bool:
     """Django's caching of pages and fragments is skipped in an outage, because no view could handle its errors."""
-    is_djangos = str(key).startswith(("views.decorators.cache.", "template.cache."))
+    is_djangos = str(key).startswith(_PAGES)
     return is_djangos and isinstance(error, Unavailable | DeadlineExceeded)
 
 
 def _is_session(key: object) -> bool:
     """Return whether a key belongs to Django's session engine `cache`. The engine `cached_db` has another copy."""
     text = str(key)
-    return text.startswith("django.contrib.sessions.cache") and not text.startswith("django.contrib.sessions.cached_db")
+    return text.startswith("django.contrib.sessions.cache") and not text.startswith(_CACHED_DB)
 
 
 def _is_for_sessions(prefix: str) -> bool:

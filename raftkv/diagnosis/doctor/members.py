@@ -21,7 +21,7 @@ ROUND_TRIPS_A_TIMEOUT: Final = 10
 ROUND_TRIP_MIN_S: Final = 0.001
 """Round trips shorter than this are never a problem."""
 NOSPACE_ENDS_AT: Final = 0.9
-"""Fraction of its quota below which the leader clears the NOSPACE alarm; see `raftkv.server.background.space`."""
+"""Fraction of its quota below which the leader clears the NOSPACE alarm; see `raftkv.server.space.plan`."""
 
 
 def findings(cluster: Cluster) -> Iterator[Finding]:

@@ -3,10 +3,9 @@
     `periodic`    keeps the history of a period, and compacts every hour, or once per period if the period is shorter.
     `revision`    keeps the history of a number of revisions, and compacts every five minutes.
 
-With `--limit-history`, a second plan compacts whenever the database has grown towards its quota, or towards
-the end of a disk that is smaller. etcd has no such plan.
+Compaction because of the database's size is in `raftkv.server.space`.
 
-Only the leader compacts, by the flags and limits of a quorum (`raftkv.server.profiles`).
+Only the leader compacts, by the flags of a quorum (`raftkv.server.profiles`).
 
 In the mode `periodic`, every node records the store's revision ten times between two
 compactions. A new leader reads from the store which revision was compacted last, and continues from there. A node loses
@@ -34,10 +33,8 @@ from raftkv.errors import Compacted, RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
-from raftkv.server.background.space import CLEAR_AT
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
-from raftkv.server.capacity import Capacity
 from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
@@ -52,11 +49,6 @@ CHANGE_S = 5.0
 FLAGS_LOOK_S = 1.0
 EARLY_S = 0.002
 """A timer can fire this much before its time."""
-BY_SIZE_S = 0.25
-GROWTH_SHARE = 1 / 8
-"""Fraction of the free space below the quota that the database may fill between two compactions."""
-COMMITS_AHEAD = 4
-"""If this many more commits as large as the latest one would fill the database, all history is compacted."""
 
 
 class Plan(Protocol):
@@ -127,46 +119,6 @@ class ByRevision:
         pass
 
 
-class BySize:
-    """Plans compactions that keep the history from filling the quota. `in_use` returns the size of the database at its
-    last commit, and `limit` the size to which it can grow, in bytes.
-
-    The size does not show how much of the database is history. The plan therefore measures the growth since the last
-    compaction, and removes the older half of the revisions when the growth has used a share of the free space. The
-    fuller the database is, the more often this happens.
-    """
-
-    look_s = BY_SIZE_S
-
-    def __init__(self, limit: Callable[[], float], in_use: Callable[[], int]) -> None:
-        self._limit = limit
-        self._in_use = in_use
-        self._last_bytes = in_use()
-        self._least_bytes = 0
-        """Smallest size since the last compaction. It is 0 after a restart, because all data might be history."""
-        self._compacted: int | None = None
-
-    def due(self, now_s: float, revision: int, compacted: int, *, leads: bool) -> int:
-        size = self._in_use()
-        commit_bytes, self._last_bytes = max(size - self._last_bytes, 0), size
-        is_newly_compacted = self._compacted not in (None, compacted)
-        self._least_bytes = size if is_newly_compacted else min(self._least_bytes, size)
-        self._compacted = compacted
-        if revision <= compacted:
-            return 0
-        # The alarm NOSPACE is cleared only below this size. At or above it, all history is compacted even if the
-        # database has stopped growing. Otherwise, deleted keys would keep their space, and the alarm would never end.
-        full_bytes = CLEAR_AT * self._limit()
-        if size + COMMITS_AHEAD * commit_bytes >= full_bytes:
-            return revision
-        if size - self._least_bytes >= GROWTH_SHARE * (full_bytes - self._least_bytes):
-            return (max(compacted, 0) + revision + 1) // 2
-        return 0
-
-    def done(self, now_s: float) -> None:
-        pass
-
-
 @dataclass(frozen=True, slots=True)
 class Retention:
     """The history that the cluster keeps. Infinity means no limit."""
@@ -183,9 +135,8 @@ class Retention:
             not profiles.agreed(lambda one: not one.limits_history),
         )
 
-    def plans(self, *, limit: Callable[[], float], in_use: Callable[[], int]) -> list[Plan]:
-        """See `BySize` for the arguments."""
-        plans: list[Plan] = [BySize(limit, in_use)] if self.is_by_size else []
+    def plans(self) -> list[Plan]:
+        plans: list[Plan] = []
         if self.revisions < inf:
             plans.append(ByRevision(int(self.revisions)))
         if self.seconds < inf:
@@ -193,7 +144,7 @@ class Retention:
         return plans
 
 
-async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles, capacity: Capacity) -> None:
+async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles) -> None:
     """Follow the plans of the cluster's retention until the node stops. They begin again if the retention changes."""
     retention = Retention()
     due_at: dict[AutoCompaction, float] = {}
@@ -204,9 +155,7 @@ async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles,
     while not node.stopped.done():
         if (agreed := Retention.of(profiles)) != retention:
             retention = agreed
-            plans = retention.plans(
-                limit=lambda: min(capacity.limit_bytes, capacity.room_bytes), in_use=lambda: machine.bytes_in_use
-            )
+            plans = retention.plans()
             due_at = {AutoCompaction(node, plan, revisions=revisions, clock=time.monotonic): -inf for plan in plans}
         now_s = time.monotonic()
         for compaction, at_s in due_at.items():

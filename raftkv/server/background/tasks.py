@@ -16,7 +16,6 @@ from raftkv.server.background.only_voter import confirm_only_voter
 from raftkv.server.background.outvoted import leave_when_outvoted, withdraw_while_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
 from raftkv.server.background.settings import set_first
-from raftkv.server.background.space import SpaceAlarm
 from raftkv.server.background.tokens import tell_of_tokens
 from raftkv.server.membership import (
     connected_peers,
@@ -53,7 +52,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     if parts.guard.held:
         yield "only-voter", _confirm_only_voter(parts)
     yield "progress", services.watches.notify_progress()
-    yield "space", _space_alarm(parts).run()
+    yield "space", services.space.keep_measuring()
     yield "versions", parts.versions.run()
     yield "voters", parts.voters.run()
     yield "settings", set_first(node, parts.versions, parts.profiles, config)
@@ -77,9 +76,8 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     check = CorruptionCheck(node, interval_s=interval_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
     yield "withdrawal", withdraw_while_outvoted(node, lambda: machine.records.alarms, services.withhold_data)
-    yield "compaction", keep_compacting(node, machine, parts.profiles, parts.capacity)
-    yield "evictable", services.eviction.keep_measuring()
-    yield "eviction", services.eviction.keep_evicting()
+    yield "compaction", keep_compacting(node, machine, parts.profiles)
+    yield "freeing", services.space.keep_freeing()
 
 
 def _all_connected(parts: Parts) -> bool:
@@ -98,16 +96,6 @@ async def _watch_directory(directory: PinnedDirectory) -> None:
     while True:
         await asyncio.sleep(PINNED_LOOK_S)
         directory.check()
-
-
-def _space_alarm(parts: Parts) -> SpaceAlarm:
-    return SpaceAlarm(
-        parts.node,
-        parts.machine,
-        parts.capacity,
-        parts.profiles,
-        connected=lambda: connected_peers(parts.transport),
-    )
 
 
 async def _hash_of(

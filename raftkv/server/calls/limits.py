@@ -23,9 +23,9 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.node import Node
-from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.server.background.eviction import Eviction
+from raftkv.pb import key_queue_requests, rpc_pb2, store_pb2
+from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
+from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import is_readonly
@@ -40,7 +40,7 @@ class Limits:
     is_full: Callable[[int], bool] = lambda _: False
     """See `Capacity.is_full`."""
     has_reserve: Callable[[], bool] = lambda: False
-    eviction: Eviction | None = None
+    space: SpaceKeeper | None = None
     alarms: Callable[[], Alarms] = tuple
     """Returns the alarms that this node obeys, according to its applied state."""
     is_outvoted: Callable[[], bool] = lambda: False
@@ -56,9 +56,12 @@ class Limits:
             with suppress(Unavailable, DeadlineExceeded):
                 await node.read(lambda _: None, timeout_s=timeout_s / 2)
 
-    def check(self, command: store_pb2.Command, node: Node) -> None:
+    def check(self, command: store_pb2.Command, node: Node) -> bool:
         """Raise the same errors as etcd if a command is not allowed. This removes `usesReserve` from the command, because
         a member of an earlier release would log a repetition of it without that field.
+
+        Returns:
+            Whether a worker adds data with it. Call `note_worker` if it is then accepted.
 
         Raises:
             InvalidArgument: the request is malformed or too large.
@@ -70,28 +73,32 @@ class Limits:
         validate.check_command(command, self.txn_ops_max)
         if uses_reserve := operation == "txn" and command.txn.usesReserve:
             command.txn.usesReserve = False
-            if self.eviction is not None:
-                self.eviction.note_worker()
         size = command.ByteSize()
         self.check_size(size)
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
         if CLIENT_COMMANDS[operation].adds_data(getattr(command, operation)):
-            self.check_room(node, uses_reserve=uses_reserve or operation == "lock")  # Jobs might take locks.
-            if self.eviction is not None and self.eviction.is_near() and not uses_reserve and _is_evictable(command):
-                self.eviction.admit(size)
-        elif self.alarms() and not _only_reads(command):
+            self.check_room(node, uses_reserve=uses_reserve or operation in ("lock", "claim"))  # Jobs might take locks.
+            if self.space is not None and size > SMALL_BYTES_MAX and not uses_reserve and _may_be_dropped(command):
+                self.space.admit_large(size)
+            return operation == "claim" or (uses_reserve and not _takes_lock(command.txn))
+        if self.alarms() and not _only_reads(command):
             self.check_sound()
+        return False
+
+    def note_worker(self) -> None:
+        if self.space is not None:
+            self.space.note_worker()
 
     def admits(self, size: int, node: Node) -> bool:
         """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
-        if self.is_evicting():
+        if size > SMALL_BYTES_MAX and self.is_evicting():
             return False
         return size <= self.request_bytes_max and not self.is_full(node.bytes_in_use) and not self.alarms()
 
     def is_evicting(self) -> bool:
-        """Return whether `check` might refuse evictable data."""
-        return self.eviction is not None and self.eviction.is_near()
+        """Return whether `check` might refuse large evictable values."""
+        return self.space is not None and self.space.is_near()
 
     def check_size(self, size: int) -> None:
         """Raises InvalidArgument if the command is too large."""
@@ -134,10 +141,15 @@ class Limits:
         return any(alarm.kind == kind for alarm in self.alarms())
 
 
-def _is_evictable(command: store_pb2.Command) -> bool:
-    """Return whether a command only puts evictable keys."""
+def _may_be_dropped(command: store_pb2.Command) -> bool:
+    """Return whether a command only puts large values of evictable keys."""
     puts = [operation.request_put for operation in command.txn.success] or [command.put]
-    return all(put.lease in EVICTABLE_LEASES for put in puts)
+    return all(put.lease in EVICTABLE_LEASES and len(put.value) > SMALL_BYTES_MAX for put in puts)
+
+
+def _takes_lock(txn: rpc_pb2.TxnRequest) -> bool:
+    puts = (operation.request_put for operation in txn.success)
+    return all(put.key.endswith(key_queue_requests.key_of(b"/", put.lease)) for put in puts)
 
 
 def _only_reads(command: store_pb2.Command) -> bool:

@@ -151,7 +151,7 @@ class NodeCollector(Collector):
         yield _histogram("etcd_disk_wal_fsync_duration_seconds", log_writer.sync_durations)
         yield _gauge("etcd_disk_wal_write_bytes_total", log_writer.bytes_written)
         yield _histogram("etcd_disk_backend_commit_duration_seconds", machine.commit_durations)
-        yield _gauge("etcd_server_quota_backend_bytes", self._sources.capacity.quota_bytes)
+        yield _gauge("etcd_server_quota_backend_bytes", self._sources.capacity.usable_bytes())
         for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
             yield _gauge(name, machine.bytes_on_disk)
         yield _gauge("etcd_mvcc_db_total_size_in_use_in_bytes", machine.bytes_in_use)

@@ -41,6 +41,7 @@ class OwnCollector(Collector):
         yield _gauge("build_info", 1, version=__version__)
         yield _gauge("clock_timestamp_seconds", time.time())
         yield _gauge("serving", self._sources.node.serving.is_serving)
+        yield _gauge("disk_room_bytes", self._sources.capacity.own_disk_room_bytes)
         yield _gauge("voters", len(raft.membership.voters))
         yield _gauge("learners", len(raft.membership.learners))
         if raft.role is RoleName.LEADER:  # Only the leader knows which members it reaches.

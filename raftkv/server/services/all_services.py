@@ -11,12 +11,12 @@ from raftkv.pb import paths
 from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.corruption import binding, outvoted
-from raftkv.server.background.eviction import Eviction
 from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.drill_faults import links
+from raftkv.server.membership import connected_peers
 from raftkv.server.parts import Parts
 from raftkv.server.queues.key_queues import KeyQueues
 from raftkv.server.services.auth import AuthService
@@ -38,6 +38,8 @@ from raftkv.server.services.report import ReportService
 from raftkv.server.services.settings import SettingsService
 from raftkv.server.services.tie_breaker import TieBreakerService
 from raftkv.server.services.watch import WatchService
+from raftkv.server.space.alarm import SpaceAlarm
+from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.watch import WatchLimits
 
@@ -61,13 +63,16 @@ class AllServices:
         self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         gate = self.gate = gate_of(node, machine, config)
         opened.callback(gate.close)
-        self.eviction = Eviction(node, machine, parts.capacity, parts.profiles)
+        alarm = SpaceAlarm(
+            node, machine, parts.capacity, parts.profiles, connected=lambda: connected_peers(parts.transport)
+        )
+        self.space = SpaceKeeper(node, machine, parts.capacity, parts.profiles, alarm)
         limits = Limits(
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
             is_full=parts.capacity.is_full,
             has_reserve=parts.capacity.has_reserve,
-            eviction=self.eviction,
+            space=self.space,
             alarms=lambda: binding(machine.records.alarms, node),
             is_outvoted=lambda: node.raft.node_id in outvoted(machine.records.alarms, node.raft.membership),
             is_undecided=parts.versions.is_undecided,

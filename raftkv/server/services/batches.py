@@ -115,9 +115,11 @@ class StoreService:
         writes: list[int] = []
         reads: list[int] = []
         local_reads: list[int] = []
+        of_workers: list[int] = []
         for position, command in enumerate(request.commands):
             try:
-                self._limits.check(command, self._node)
+                if self._limits.check(command, self._node):
+                    of_workers.append(position)
                 if first_version := CLIENT_COMMANDS[command.WhichOneof("operation")].first_version:
                     self._prepare_compound(command, first_version)
             except RequestError as error:
@@ -145,6 +147,8 @@ class StoreService:
                 results = [asyncio.CancelledError() if answer is None else answer for answer in answers]
                 self._audit.note_commands(request.commands, results, context)
             raise
+        if of_workers and not all(isinstance(answers[position], RequestError) for position in of_workers):
+            self._limits.note_worker()
         if self._audit is not None:
             self._audit.note_commands(request.commands, answers, context)
         return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]

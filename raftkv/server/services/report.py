@@ -28,13 +28,13 @@ from raftkv.server.background.corruption import outvoted
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
-from raftkv.server.capacity import Capacity
 from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.profiles import Profiles
 from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
+from raftkv.server.space.capacity import Capacity
 from raftkv.state.machine import StateMachine
 from raftkv.storage.set_aside import list_set_aside
 from raftkv.system.host import disk_of, machine_id, open_files_max, processor_time_s, resident_bytes

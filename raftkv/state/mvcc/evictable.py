@@ -24,16 +24,6 @@ class Written(NamedTuple):
     size_bytes: int
 
 
-def has_leases(store: Store) -> bool:
-    return any(store.leases.ids_in(EVICTABLE_LEASES))
-
-
-def size_bytes(store: Store) -> int:
-    """Return the bytes in use, with the changes since the last commit."""
-    use = store.environment.use(store.txn, store.index_txn)
-    return use.stored_bytes + use.memory_bytes
-
-
 def oldest_keys(store: Store, position: bytes) -> tuple[list[Written], bytes]:
     """Read a slice of the values from `position` on (empty: from the first). Returns the current evictable ones, and the
     next position, which is unchanged at the end.

@@ -179,6 +179,11 @@ class Leases:
             keys = sorted([*keys, *long_keys])
         return self._deletions.without_deleted(keys) if self._deletions else keys
 
+    def has_keys_in(self, ids: range) -> bool:
+        """Return whether a key is attached to any lease of a range that does not cross 0."""
+        cursors = [self._keys] if self._long_keys is None else [self._keys, self._digests]
+        return any(one.set_range(LEASE_ID.pack(ids.start)) and LEASE_ID.unpack(one.key())[0] in ids for one in cursors)
+
     def long_keys(self, lease_id: int) -> list[bytes]:
         """Return the keys of a lease that are too long for LMDB, in any order."""
         if self._long_keys is None or not self._digests.set_key(LEASE_ID.pack(lease_id)):

@@ -11,7 +11,7 @@ import raftkv
 from raftkv.config import ServerConfig
 from raftkv.errors import Compacted
 from raftkv.lab.cluster import LocalCluster
-from raftkv.server.background.compaction import AutoCompaction, ByRevision, BySize, Periodic, Plan, Retention
+from raftkv.server.background.compaction import AutoCompaction, ByRevision, Periodic, Plan, Retention
 from raftkv.server.profiles import profile_of
 from tests.node.support import member
 from tests.server.profiles import profiles_of
@@ -79,60 +79,16 @@ def test_a_new_leader_does_not_compact_too_early() -> None:
         assert new.due(taken_over_s + HOUR, 1 + taken_over_s + HOUR, compacted, leads=True) > compacted
 
 
-QUOTA = 10_000
-
-
-def sizes_and_histories(*, live: int, growth: int, history: int = 0) -> list[tuple[int, int]]:
-    """The largest size and the smallest history of each commit, in a store in which each revision takes one byte."""
-    revision, compacted, size, found = history, 0, live + history, []
-    plan = BySize(lambda: QUOTA, lambda: size)
-    for _ in range(5000):
-        compacted = plan.due(0, revision, compacted, leads=True) or compacted
-        revision += growth
-        size = live + revision - compacted
-        found.append((size, revision - growth - compacted))
-    return found
-
-
-@pytest.mark.parametrize("live", [0, 5000, 8500])
-@pytest.mark.parametrize("growth", [1, 30, 700])
-def test_compaction_by_size_keeps_the_database_below_its_quota(live: int, growth: int) -> None:
-    assert max(size for size, _ in sizes_and_histories(live=live, growth=growth)) < QUOTA
-
-
-@pytest.mark.parametrize("live", [0, 5000, 8000])
-def test_compaction_by_size_keeps_recent_history_while_there_is_room(live: int) -> None:
-    assert min(history for _, history in sizes_and_histories(live=live, growth=1)[1000:]) >= 50
-
-
-@pytest.mark.parametrize("size", [9500, 12_000])
-def test_compaction_by_size_frees_deleted_keys_of_a_full_database_that_does_not_grow(size: int) -> None:
-    plan = BySize(lambda: QUOTA, lambda: size)
-
-    targets = [plan.due(0, revision, compacted, leads=True) for revision, compacted in ((7, -1), (7, 7), (8, 7))]
-
-    assert targets == [7, 0, 8]
-
-
-@pytest.mark.parametrize(("room", "target"), [(10 * QUOTA, 0), (2000, 200), (500, 300)])
-def test_compaction_by_size_also_keeps_the_database_within_a_small_disk(room: int, target: int) -> None:
-    assert BySize(lambda: min(QUOTA, room), lambda: 500).due(0, 300, 100, leads=True) == target
-
-
-def test_compaction_by_size_counts_the_history_from_before_a_restart() -> None:
-    assert BySize(lambda: QUOTA, lambda: 5000).due(0, 300, 100, leads=True) == 200
-
-
 def test_a_node_compacts_only_if_a_flag_asks_for_it(tmp_path: Path) -> None:
     def plans(config: ServerConfig) -> list[type]:
         retention = Retention.of(profiles_of(profile_of(config)))
-        return [type(plan) for plan in retention.plans(limit=lambda: QUOTA, in_use=lambda: 0)]
+        return [type(plan) for plan in retention.plans()]
 
     default = ServerConfig(data_dir=tmp_path)
 
     assert plans(default) == []
-    assert plans(replace(default, limit_history=True)) == [BySize, Periodic]
-    assert plans(replace(default, limit_history=True, auto_compaction_revisions=5)) == [BySize, ByRevision]
+    assert plans(replace(default, limit_history=True)) == [Periodic]
+    assert plans(replace(default, limit_history=True, auto_compaction_revisions=5)) == [ByRevision]
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,4 @@
-"""The leader raises the alarm NOSPACE when the database exceeds the cluster's limit (`raftkv.server.capacity`), and
-clears it well below the limit.
+"""Raises and clears the alarm NOSPACE when the `plan` asks for it.
 
 The leader itself refuses new data at once (`calls/limits.py`), and the alarm makes the other nodes refuse it, too. In
 etcd, any member raises the alarm, and only an operator ends it. Here it ends when deletes and a compaction have freed
@@ -11,32 +10,24 @@ connected. The leader also clears all automatic alarms of removed members.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator
 
-from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
+from raftkv.server.background.compaction import CHANGE_S
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
-from raftkv.server.capacity import Capacity
 from raftkv.server.profiles import Profiles
+from raftkv.server.space.capacity import Capacity
+from raftkv.server.space.plan import CLEAR_AT, Action
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
 from raftkv.system.memory_limit import WARN_AT, index_bytes_max
 
 log = logging.getLogger("raftkv.server")
-
-LOOK_S = 0.5
-"""Interval between two checks. The size changes only with a commit, about once a second."""
-NEAR_LOOK_S = 0.05
-"""The interval at a leader whose database is half full, because followers accept new data until the alarm."""
-CHANGE_S = 5.0
-CLEAR_AT = 0.9
-"""Fraction of the limit at which the alarm is cleared. Just below the limit, the next put could raise it again."""
 
 ACTIVATE, DEACTIVATE = rpc_pb2.AlarmRequest.ACTIVATE, rpc_pb2.AlarmRequest.DEACTIVATE
 
@@ -62,32 +53,31 @@ class SpaceAlarm:
         self._connected = connected
         self._warned: set[str] = set()
 
-    async def run(self) -> None:
-        """Check the size of the database regularly until the node stops."""
-        while not self._node.stopped.done():
-            self._capacity.look()
-            self.warn()
-            for request in self.changes():
-                command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
-                try:
-                    await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
-                except RequestError as error:
-                    log.debug("the alarm %s cannot be changed yet: %s", request, error)
-            is_near = self._node.raft.role is RoleName.LEADER and 0.5 < self._capacity.share <= 1
-            await asyncio.sleep(NEAR_LOOK_S if is_near else LOOK_S)
+    @property
+    def leads(self) -> bool:
+        """Whether this member leads, and has applied the entries of earlier terms."""
+        raft = self._node.raft
+        return raft.role is RoleName.LEADER and self._machine.applied_term == raft.term
 
-    def changes(self) -> Iterator[rpc_pb2.AlarmRequest]:
-        """Yield the requests that must be sent now to raise or clear alarms."""
-        raft, alarms, share = self._node.raft, self._machine.records.alarms, self._capacity.share
-        # A new leader first applies the entries of earlier terms.
-        leads = raft.role is RoleName.LEADER and self._machine.applied_term == raft.term
-        if leads and share > 1 and not any(one.kind == rpc_pb2.NOSPACE for one in alarms):
+    @property
+    def is_raised(self) -> bool:
+        return any(one.kind == rpc_pb2.NOSPACE and one.by_itself for one in self._machine.records.alarms)
+
+    async def change(self, action: Action) -> None:
+        for request in self.changes(action):
+            command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
+            await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
+
+    def changes(self, action: Action) -> Iterator[rpc_pb2.AlarmRequest]:
+        """Yield the requests that this member must send to raise or clear alarms."""
+        raft, alarms, leads = self._node.raft, self._machine.records.alarms, self.leads
+        if Action.RAISE_ALARM in action and not any(one.kind == rpc_pb2.NOSPACE for one in alarms):
             log.warning("new data is refused: %s", self._cause())
             yield rpc_pb2.AlarmRequest(action=ACTIVATE, memberID=raft.node_id, alarm=rpc_pb2.NOSPACE)
         for alarm in alarms:
             earlier = set(self._connected()) - self._profiles.peers().keys()
             is_ours = alarm.member not in earlier if leads else alarm.member == raft.node_id and raft.leader in earlier
-            has_room = alarm.kind == rpc_pb2.NOSPACE and share < CLEAR_AT
+            has_room = alarm.kind == rpc_pb2.NOSPACE and Action.CLEAR_ALARM in action
             is_removed = all(alarm.member != one.ID for one in self._node.members)
             if alarm.by_itself and is_ours and (has_room or is_removed):
                 why = "the database is below its limit again" if has_room else "this member was removed"

@@ -10,9 +10,10 @@ import pytest
 
 from raftkv.pb import rpc_pb2
 from raftkv.raft import RoleName
-from raftkv.server.background.space import ACTIVATE, DEACTIVATE, SpaceAlarm
-from raftkv.server.capacity import Capacity
 from raftkv.server.profiles import Profiles
+from raftkv.server.space.alarm import ACTIVATE, DEACTIVATE, SpaceAlarm
+from raftkv.server.space.capacity import Capacity
+from raftkv.server.space.plan import Facts, next_action
 from raftkv.state.machine.alarms import Alarm
 from tests.server.profiles import MIB, profiles_of, sized
 
@@ -40,7 +41,8 @@ class First:
         self.alarm = SpaceAlarm(node, machine, self.capacity, profiles, connected=lambda: connected)
 
     def changes(self) -> list[tuple[int, int]]:
-        return [(one.action, one.memberID) for one in self.alarm.changes()]
+        facts = Facts(committed_share=self.capacity.share, leads=self.alarm.leads, has_alarm=self.alarm.is_raised)
+        return [(one.action, one.memberID) for one in self.alarm.changes(next_action(facts))]
 
 
 @pytest.mark.parametrize("small", [sized(400), sized(memory=512)], ids=["quota", "memory"])
@@ -125,3 +127,12 @@ def test_the_full_disk_of_the_leader_does_not_limit_the_history() -> None:
 )
 def test_a_database_has_spare_space_if_it_could_double(quota: int, memory: int, room: float, expected: bool) -> None:
     assert First(profiles_of(sized(quota, memory=memory, room=room))).capacity.has_spare_space is expected
+
+
+@pytest.mark.parametrize(
+    ("profile", "usable", "gain"), [(sized(600), 600, 30), (sized(room=700), 700, 30), (sized(memory=768), 640, 50)]
+)
+def test_the_smallest_limit_decides_how_much_is_usable_and_what_frees_it(profile, usable, gain):
+    capacity = First(profiles_of(profile)).capacity
+
+    assert (capacity.usable_bytes(), capacity.gain_bytes(30 * MIB, 20 * MIB)) == (usable * MIB, gain * MIB)

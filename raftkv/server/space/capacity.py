@@ -2,7 +2,7 @@
 
     quota    `--quota-backend-bytes`                       ─┬─► `limit_bytes`: new data is refused above it
     memory   the index must fit, or a node cannot start    ─┘
-    disk     free space above the watchdog's limit         ───► `room_bytes`: `--limit-history` stays below it
+    disk     free space above the watchdog's limit         ───► `room_bytes`: history and evictable keys give way before it
 
 A member with less than the quorum warns, but goes on storing every write for as long as it can.
 
@@ -80,6 +80,11 @@ class Capacity:
         return self._profiles.reached(lambda one: one.room_bytes)
 
     @property
+    def own_disk_room_bytes(self) -> float:
+        """The free space on this member's disk above the watchdog's limit; infinity if it is unknown."""
+        return self._profiles.own().room_bytes - self._node.bytes_on_disk
+
+    @property
     def limit_bytes(self) -> float:
         """The size of the database above which new data is refused, because of the quota or the memory."""
         return min(self.quota_bytes, self._fitting_bytes(self.memory_bytes))
@@ -88,6 +93,20 @@ class Capacity:
     def share(self) -> float:
         """The size of the database as a multiple of `limit_bytes`."""
         return self._machine.bytes_in_use / self.limit_bytes
+
+    def usable_bytes(self, sizes: tuple[int, int] | None = None) -> float:
+        """Return the size at which writes stop, because of the quota, the memory or the disks.
+
+        `sizes` are those of the database and of its index; by default, at the last commit.
+        """
+        return min(self.quota_bytes, self.room_bytes, self._fitting_bytes(self.memory_bytes, sizes))
+
+    def gain_bytes(self, size_bytes: int, index_bytes: int) -> float:
+        """Return how much of `usable_bytes` the removal of some data frees. If memory is short, only its index counts."""
+        usable_bytes = self.usable_bytes()
+        if usable_bytes < self._fitting_bytes(self.memory_bytes):
+            return size_bytes
+        return usable_bytes * index_bytes / index_bytes_max(self.memory_bytes)
 
     def look(self) -> None:
         """Update `has_spare_space`, and the limit that keeps `is_full` cheap. Call this regularly."""
@@ -109,7 +128,7 @@ class Capacity:
         fitting_bytes = (1 + RESERVE_SHARE) * self._fitting_bytes(self.memory_bytes)
         return self._machine.bytes_in_use < min(quota_bytes, fitting_bytes)
 
-    def _fitting_bytes(self, memory_bytes: int) -> float:
+    def _fitting_bytes(self, memory_bytes: int, sizes: tuple[int, int] | None = None) -> float:
         """Return the size of the database at which its index fills this memory, if both grow in proportion."""
-        index_bytes = self._machine.index_bytes
-        return self._machine.bytes_in_use * index_bytes_max(memory_bytes) / index_bytes if index_bytes else inf
+        size_bytes, index_bytes = sizes or (self._machine.bytes_in_use, self._machine.index_bytes)
+        return size_bytes * index_bytes_max(memory_bytes) / index_bytes if index_bytes else inf

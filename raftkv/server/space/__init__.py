@@ -1,0 +1,9 @@
+"""Decides what happens when the store fills up.
+
+    capacity ──► keeper: measures ──► plan: decides ──┬─► alarm      raises and clears NOSPACE
+                    ▲                                 ├─► keeper     compacts, and refuses large evictable values
+                 history: counts what                 └─► eviction   deletes the oldest evictable keys
+                 a compaction would free
+
+`plan` has all thresholds. Compaction by age or by revisions is in `background/compaction.py`.
+"""

@@ -1,0 +1,174 @@
+"""Measures the database, and carries out the `plan`. Freeing space can take long, so it has a task of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from math import inf
+from typing import Final
+
+from raftkv.errors import NO_SPACE, Compacted, RequestError, ResourceExhausted
+from raftkv.node import Node
+from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.server.background.compaction import CHANGE_S, Retention, compact
+from raftkv.server.profiles import LIMITED_RETENTION_S, Profiles
+from raftkv.server.space.alarm import SpaceAlarm
+from raftkv.server.space.capacity import Capacity
+from raftkv.server.space.eviction import Eviction, inspect
+from raftkv.server.space.history import HistoryCount
+from raftkv.server.space.plan import EVICT_TO, FREE_AT, Action, Facts, History, next_action
+from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.store import Store
+
+log = logging.getLogger("raftkv.server")
+
+LOOK_S: Final = 0.25
+NEAR_LOOK_S: Final = 0.05
+"""The interval while a burst could fill the store, because followers accept new data until the alarm."""
+NEAR_BYTES: Final = 64 << 20
+"""This far below `FREE_AT`, a member begins to measure its database between commits."""
+RETRY_S: Final = 1.0
+
+
+class SpaceKeeper:
+    """The only part of a node that compacts, evicts or raises an alarm because of the database's size."""
+
+    def __init__(
+        self, node: Node, machine: StateMachine, capacity: Capacity, profiles: Profiles, alarm: SpaceAlarm
+    ) -> None:
+        self._node = node
+        self._machine = machine
+        self._capacity = capacity
+        self._profiles = profiles
+        self._alarm = alarm
+        self._facts = Facts()
+        self._count = HistoryCount(machine.compact_revision)
+        self._eviction = Eviction(node)
+        self._room_for_large_bytes = inf
+        self._is_unattended = False
+        self._is_due = asyncio.Event()
+
+    def is_near(self) -> bool:
+        """Return whether `admit_large` must see every large evictable value."""
+        return self._room_for_large_bytes < inf
+
+    def admit_large(self, size_bytes: int) -> None:
+        """Count a large evictable value, or raise ResourceExhausted if there is no room for it."""
+        if self._room_for_large_bytes < 0:
+            raise ResourceExhausted(NO_SPACE)
+        self._room_for_large_bytes -= size_bytes
+
+    def note_worker(self) -> None:
+        """Record that the store has accepted a worker's write, which proves its permission."""
+        self._is_unattended = True
+
+    async def keep_measuring(self) -> None:
+        while not self._node.stopped.done():
+            try:
+                action = next_action(await self._measure())
+                if action & (Action.COUNT | Action.HALVE):
+                    self._is_due.set()
+                self._alarm.warn()
+                await self._alarm.change(action)
+            except RequestError as error:
+                log.debug("the database cannot be measured, or its alarm cannot be changed yet: %s", error)
+            facts = self._facts
+            is_filling = facts.leads and facts.size_bytes > facts.limit_bytes / 2 and not facts.has_alarm
+            await asyncio.sleep(NEAR_LOOK_S if is_filling or self.is_near() else LOOK_S)
+
+    async def _measure(self) -> Facts:
+        machine, capacity = self._machine, self._capacity
+        capacity.look()
+        size, limit, has_evictable = machine.bytes_in_use, capacity.usable_bytes(), False
+        if size + NEAR_BYTES > FREE_AT * limit:
+            size, index_bytes, has_evictable = await inspect(self._node, _uncommitted)
+            limit = capacity.usable_bytes((size, index_bytes))
+        least = min(size, self._facts.least_bytes)
+        if self._count.compacted != machine.compact_revision:
+            self._count, least = HistoryCount(machine.compact_revision), size
+        self._is_unattended |= has_evictable and self._alarm.leads
+        self._facts = Facts(
+            size_bytes=size,
+            limit_bytes=limit,
+            committed_share=capacity.share,
+            least_bytes=least,
+            history=history_of(self._profiles),
+            leads=self._alarm.leads,
+            has_alarm=self._alarm.is_raised,
+            has_evictable=has_evictable,
+            is_unattended=self._is_unattended,
+        )
+        self._room_for_large_bytes = self._facts.room_for_large_bytes
+        return self._facts
+
+    async def keep_freeing(self) -> None:
+        """Free space whenever a measurement asks for it, until this task is cancelled."""
+        while await self._is_due.wait():
+            try:
+                if not await self._free_some():
+                    self._is_due.clear()
+            except RequestError as error:
+                log.info("no space could be freed yet: %s", error)
+                self._eviction = Eviction(self._node)  # The keys that it has taken might still exist.
+                await asyncio.sleep(RETRY_S)
+
+    async def _free_some(self) -> bool:
+        """Take one step, and return whether another one might follow."""
+        machine, before = self._machine, await self._measure()
+        facts, count = before, self._count
+        if Action.COUNT in next_action(before):
+            if not self._is_swept():  # The size still includes history that is compacted.
+                await self._node.compacted(timeout_s=CHANGE_S)
+                return self._is_swept()
+            facts = await self._counted(count)
+        if count.compacted != machine.compact_revision:
+            return True
+        action, revision = next_action(facts), 0
+        if Action.EVICT in action:
+            # The growth during the count might be history, which must not cost any keys.
+            excess_bytes = before.size_bytes - count.size_bytes - EVICT_TO * before.limit_bytes
+            await self._eviction.evict(excess_bytes, facts.limit_bytes)
+            revision = machine.revision
+        if Action.COMPACT in action:
+            revision = min(count.revision, machine.revision)
+        if Action.HALVE in action:
+            revision = max(revision, (max(count.compacted, 0) + machine.revision + 1) // 2)
+        if revision <= max(machine.compact_revision, 0):
+            return False
+        with suppress(Compacted):
+            await compact(self._node, revision)
+            percent = 100 * facts.size_bytes / facts.limit_bytes
+            log.info("history before revision %d is compacted: the database has %d %% of its limit", revision, percent)
+        return True
+
+    def _is_swept(self) -> bool:
+        return max(0, self._machine.swept_revision) >= self._machine.compact_revision
+
+    async def _counted(self, count: HistoryCount) -> Facts:
+        """Return the latest facts with the space that can be freed. The count stops as soon as that is enough."""
+        machine, last = self._machine, self._machine.revision
+        while True:
+            facts = self._facts
+            found = self._capacity.gain_bytes(count.size_bytes, count.index_bytes) if last > count.compacted else 0
+            missing = facts.gain_bytes_min - found
+            if missing <= 0 or count.has_read(last) or count.compacted != machine.compact_revision:
+                break
+            await inspect(self._node, partial(count.read_some, wanted_bytes=facts.gain_bytes_min))
+        may_evict = missing > 0 and facts.has_evictable
+        evictable = await self._eviction.find(missing, facts.limit_bytes) if may_evict else 0
+        return replace(facts, history_bytes=found, evictable_bytes=evictable)
+
+
+def history_of(profiles: Profiles) -> History:
+    if profiles.agreed(lambda one: not one.limits_history):
+        return History.KEPT if profiles.agreed(lambda one: one.keeps_history) else History.DEFAULT
+    return History.SHORT if Retention.of(profiles).seconds == LIMITED_RETENTION_S else History.LIMITED
+
+
+def _uncommitted(store: Store) -> tuple[int, int, bool]:
+    """Return the current sizes of the database and of its index, and whether it has evictable keys."""
+    use = store.environment.use(store.txn, store.index_txn)
+    return use.stored_bytes + use.memory_bytes, use.index_bytes, store.leases.has_keys_in(EVICTABLE_LEASES)

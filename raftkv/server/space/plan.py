@@ -1,0 +1,125 @@
+"""Decides what to do about the size of the database, without any I/O.
+
+    80 %     the leader compacts the oldest history. If there is too little, it evicts keys, down to 75 %
+    88 %     writes might outrun this: large evictable values are refused, and a compaction takes half of the history
+    100 %    the alarm NOSPACE refuses new data, until the database is below 90 %
+
+A compaction ends long reads and lagging watches. Its gain is therefore counted first, and must be worth that.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, Flag, auto
+from math import inf
+from typing import Final
+
+EVICT_TO: Final = 0.75
+FREE_AT: Final = 0.8
+URGENT_AT: Final = 0.88
+CLEAR_AT: Final = 0.9
+"""Just below the limit, the next put could raise the alarm again."""
+GAIN_OF_ROOM: Final = 1 / 4
+GAIN_OF_LIMIT: Final = 0.01
+GROWTH_OF_ROOM: Final = 1 / 8
+
+
+class History(Enum):
+    """What the flags of a quorum say about the history."""
+
+    KEPT = auto()
+    """It never gives way."""
+    DEFAULT = auto()
+    """It gives way to a cache and to workers."""
+    LIMITED = auto()
+    """`--limit-history` with a retention of the operator's: it gives way to all writes."""
+    SHORT = auto()
+    """`--limit-history` alone: it is also halved as the database grows, which keeps an embedded member small."""
+
+
+class Action(Flag):
+    NONE = 0
+    RAISE_ALARM = auto()
+    CLEAR_ALARM = auto()
+    COUNT = auto()
+    """Find `history_bytes` and `evictable_bytes`, and decide again."""
+    COMPACT = auto()
+    """Remove the history that was counted."""
+    HALVE = auto()
+    """Remove the older half of the revisions."""
+    EVICT = auto()
+    """Delete evictable keys, and remove all history, because only that frees their space."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Facts:
+    """One measurement of a member."""
+
+    size_bytes: float = 0
+    """Near the limit, this includes the changes since the last commit."""
+    limit_bytes: float = inf
+    """The smallest of the sizes that quota, memory and disk allow."""
+    committed_share: float = 0
+    """`Capacity.share`, which decides about the alarm. A full disk is left to the watchdog."""
+    least_bytes: float = 0
+    """The smallest size since the last compaction. It is 0 after a start, because all data might be history."""
+    history: History = History.DEFAULT
+    leads: bool = False
+    has_alarm: bool = False
+    """Whether a member has raised NOSPACE. An operator's alarm does not count."""
+    has_evictable: bool = False
+    is_unattended: bool = False
+    """Whether this member has served workers or a cache, which expect a full store to recover by itself."""
+    history_bytes: float | None = None
+    evictable_bytes: float = 0
+
+    @property
+    def gain_bytes_min(self) -> float:
+        """The space that a compaction must free. Less is enough if it might end the alarm; counts are estimates."""
+        size, limit = self.size_bytes, self.limit_bytes
+        gain = max(GAIN_OF_ROOM * (limit - size), GAIN_OF_LIMIT * limit)
+        return min(gain, (size - CLEAR_AT * limit) / 2 + 1) if self.is_full else gain
+
+    @property
+    def is_full(self) -> bool:
+        return self.has_alarm and self.size_bytes >= CLEAR_AT * self.limit_bytes
+
+    @property
+    def room_for_large_bytes(self) -> float:
+        """The size of the large evictable values that may be accepted until the next measurement."""
+        is_evicted = self.has_evictable and self.history is not History.KEPT
+        return URGENT_AT * self.limit_bytes - self.size_bytes if is_evicted else inf
+
+
+def next_action(facts: Facts) -> Action:
+    """Return what to do now. A change of the alarm can come together with an action that frees space."""
+    return _for_alarm(facts) | _for_room(facts)
+
+
+def _for_alarm(facts: Facts) -> Action:
+    if facts.has_alarm:
+        return Action.CLEAR_ALARM if facts.committed_share < CLEAR_AT else Action.NONE
+    return Action.RAISE_ALARM if facts.leads and facts.committed_share > 1 else Action.NONE
+
+
+def _for_room(facts: Facts) -> Action:
+    size, limit, least = facts.size_bytes, facts.limit_bytes, facts.least_bytes
+    if size <= FREE_AT * limit:
+        has_grown = size - least >= GROWTH_OF_ROOM * (CLEAR_AT * limit - least)
+        return Action.HALVE if facts.leads and facts.history is History.SHORT and has_grown else Action.NONE
+    if not _history_gives_way(facts):
+        return Action.NONE
+    if facts.history_bytes is None:
+        return Action.COUNT
+    if facts.history_bytes >= facts.gain_bytes_min:
+        return Action.COMPACT | Action.HALVE if size > URGENT_AT * limit else Action.COMPACT
+    is_enough = facts.history_bytes + facts.evictable_bytes >= facts.gain_bytes_min
+    return Action.EVICT if facts.leads and is_enough else Action.NONE
+
+
+def _history_gives_way(facts: Facts) -> bool:
+    if facts.history is History.KEPT:
+        return False
+    if facts.history is not History.DEFAULT or facts.has_evictable:
+        return facts.leads
+    return facts.is_unattended and facts.is_full  # The leader does not know of a follower's workers.
