@@ -83,6 +83,7 @@ HEALTHY: Series = {
     **of_all("etcd_server_quota_backend_bytes", f"{GIB}x200"),
     **of_all("raftkv_peer_round_trip_seconds", "0.001x200", ',peer="n9"'),
     'raftkv_failures_tolerated{job="raftkv",instance="n1"}': "1x200",
+    **of_all("raftkv_disk_room_bytes", f"{20 * GIB}x200"),
     **of_all("raftkv_voters", "3x200"),
     **of_all("raftkv_last_failover_seconds", "0.03x200"),
     **of_all("raftkv_last_failover_timestamp_seconds", "60x200"),
@@ -156,6 +157,16 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         of_all("etcd_mvcc_db_total_size_in_use_in_bytes", f"{GIB * 97 // 100}x200"),
         {"etcdDatabaseQuotaLowSpace"},
     ),
+    "memory allows little more": (
+        of_all("etcd_server_quota_backend_bytes", f"{GIB // 9}x200"),
+        {"etcdDatabaseQuotaLowSpace"},
+    ),
+    "a cache fills its share": (of_all("etcd_mvcc_db_total_size_in_use_in_bytes", f"{GIB * 81 // 100}x200"), set()),
+    "one disk is almost full": ({f"raftkv_disk_room_bytes{{{N1}}}": "100000000x200"}, {"raftkvDiskAlmostFull"}),
+    "other files fill a disk": (
+        {f"raftkv_disk_room_bytes{{{N1}}}": f"{210 * GIB}-{GIB}x200"},
+        {"raftkvDiskAlmostFull"},
+    ),
     "the database grows": (
         of_all("etcd_mvcc_db_total_size_in_use_in_bytes", f"0+{GIB // 250}x200"),
         {"etcdExcessiveDatabaseGrowth"},
@@ -205,7 +216,11 @@ def ringing(at: str, names: set[str]) -> dict[str, Any]:
 
 
 def case(name: str, series: Mapping[str, str], check: dict[str, Any]) -> dict[str, Any]:
-    inputs = [{"series": one, "values": values} for one, values in (HEALTHY | series).items()]
+    """Each target also gets a label of its own, as in Kubernetes."""
+    inputs = [
+        {"series": re.sub(r'instance=("\w+")', r"\g<0>,node=\1", one), "values": values}
+        for one, values in series.items()
+    ]
     return {"name": name, "interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
 
 
@@ -222,9 +237,49 @@ def try_rules(directory: Path, cases: list[dict[str, Any]], *, every: str) -> No
 
 @needs("promtool")
 def test_each_prometheus_alert_fires_for_its_own_problem_only(tmp_path: Path) -> None:
-    cases = [case(name, series, ringing("180m", names)) for name, (series, names) in SICK.items()]
+    cases = [case(name, HEALTHY | series, ringing("180m", names)) for name, (series, names) in SICK.items()]
 
     try_rules(tmp_path, cases, every="10m")
+
+
+def members(voters: str, spares: str = "", namespace: str = "shop") -> Series:
+    """After five minutes, each member is still up (u), is down (d), or is no target any more (-)."""
+    found = {}
+    for number, state in enumerate(voters + spares):
+        labels = f'{{job="raftkv",namespace="{namespace}",instance="n{number}"}}'
+        found["up" + labels] = {"u": "1x60", "d": "1x5 0x55", "-": "1x5 stale"}[state]
+        gauges = {
+            "raftkv_voters": len(voters),
+            "raftkv_learners": len(spares),
+            "etcd_server_is_learner": int(number >= len(voters)),
+        }
+        found |= {name + labels: f"{value}x{60 if state == 'u' else '5 stale'}" for name, value in gauges.items()}
+    return found
+
+
+@needs("promtool")
+def test_prometheus_alerts_count_the_voters_of_each_cluster_and_notice_missing_targets(tmp_path: Path) -> None:
+    down, no_quorum = {"etcdMembersDown"}, {"etcdMembersDown", "etcdInsufficientMembers"}
+    staging = members("uuuuu", namespace="staging")
+    situations = {
+        "all are up": (members("uuu", "uu") | staging, set()),
+        "a voter is down": (members("uud"), down),
+        "a voter and both spares are down": (members("uud", "dd"), down),
+        "one of five has vanished": (members("uuuu-"), down),
+        "a spare has vanished": (members("uuu", "-"), down),
+        "two voters are down, and the spares are up": (members("udd", "uu"), no_quorum),
+        "two voters have vanished": (members("u--") | staging, no_quorum),
+        "only a spare is left": (members("---", "u"), no_quorum),
+        "half are down": (members("uudd"), no_quorum),
+        "all are down": (members("ddd"), no_quorum),
+        "all have vanished": (members("---"), {"raftkvNoTargets"}),
+        "one of two clusters has vanished": (members("---") | staging, {"raftkvNoTargets"}),
+        "there never was a target": ({'up{job="other"}': "1x60"}, {"raftkvNoTargets"}),
+    }
+
+    try_rules(
+        tmp_path, [case(name, one, ringing("30m", names)) for name, (one, names) in situations.items()], every="2m"
+    )
 
 
 @needs("promtool")
@@ -245,7 +300,8 @@ def test_prometheus_alerts_on_old_backups_and_drills_fire_after_days(tmp_path: P
         ("no drill for 31 days", constant, "31d", {"raftkvLastBackupTooOld", "raftkvLastDrillTooOld"}),
         ("a drill and a backup a week ago", constant, "7d", set[str]()),
     ):
-        inputs = [{"series": one, "values": values.replace("x200", "x15000")} for one, values in series.items()]
+        scraped = series | {f"up{{{N1}}}": "1x200"}
+        inputs = [{"series": one, "values": values.replace("x200", "x15000")} for one, values in scraped.items()]
         cases.append({"name": name, "interval": "3m", "input_series": inputs, "promql_expr_test": [ringing(at, names)]})
 
     try_rules(tmp_path, cases, every="3h")

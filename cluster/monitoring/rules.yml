@@ -2,11 +2,14 @@
 #
 # The first group has etcd's alerts under their names. Where they mean something else here, so do their expressions:
 # the quota counts what is in use, and not the file, which keeps its size after a deletion.
+# Targets with the same labels `cluster`, `namespace` and `job` are one cluster.
 groups:
   - name: etcd
     rules:
       - alert: etcdMembersDown
-        expr: sum without (instance, pod) (up{job=~".*(etcd|raftkv).*"} == bool 0) > 0
+        expr: >-
+          max by (cluster, namespace, job) (raftkv_voters + raftkv_learners or raftkv_voters) - sum by (cluster, namespace, job) (up) > 0
+          or sum by (cluster, namespace, job) (up{job=~".*(etcd|raftkv).*"} == bool 0) > 0
         for: 20m
         labels: { severity: warning }
         annotations:
@@ -14,13 +17,16 @@ groups:
           mend: "raftkv doctor"
       - alert: etcdInsufficientMembers
         expr: >-
-          sum without (instance, pod) (up{job=~".*(etcd|raftkv).*"} == bool 1)
-          < (count without (instance, pod) (up{job=~".*(etcd|raftkv).*"}) + 1) / 2
-          unless max without (instance, pod) (raftkv_tie_breaker_readable * etcd_server_has_leader) == 1
+          (
+            sum by (cluster, namespace, job) (up{job=~".*(etcd|raftkv).*"} unless etcd_server_is_learner == 1)
+            or 0 * count by (cluster, namespace, job) (up{job=~".*(etcd|raftkv).*"})
+          )
+          <= (max by (cluster, namespace, job) (raftkv_voters) or count by (cluster, namespace, job) (up)) / 2
+          unless max by (cluster, namespace, job) (raftkv_tie_breaker_readable * etcd_server_has_leader) == 1
         for: 3m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} members are up, too few for a quorum: writes fail"
+          summary: "{{ $value }} voters are up, too few for a quorum: writes fail"
           mend: "start the others; raftkv why tells what happened"
       - alert: etcdNoLeader
         expr: etcd_server_has_leader == 0
@@ -30,7 +36,7 @@ groups:
           summary: "{{ $labels.instance }} has no leader"
           mend: "raftkv doctor"
       - alert: etcdHighNumberOfLeaderChanges
-        expr: increase((max without (instance, pod) (etcd_server_leader_changes_seen_total))[15m:1m]) >= 4
+        expr: increase((max by (cluster, namespace, job) (etcd_server_leader_changes_seen_total))[15m:1m]) >= 4
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -96,14 +102,21 @@ groups:
         annotations:
           summary: "one database commit in a hundred takes {{ $labels.instance }} {{ $value | humanizeDuration }}"
           mend: "a faster disk, or one of its own"
+      # The quota metric is lower than the flag if the memory or the disks allow less. A cache keeps a store at up to 80 %.
+      - alert: etcdDatabaseQuotaLowSpace
+        expr: >-
+          100 * last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m]) / last_over_time(etcd_server_quota_backend_bytes[5m]) > 85
+        for: 2m
+        labels: { severity: warning }
+        annotations: &space_words
+          summary: "the database of {{ $labels.instance }} has {{ $value | humanize }} % of what quota, memory and disk allow; beyond that, puts fail"
+          mend: "raftkv doctor names the limit; raftkv compaction REVISION and --limit-history free the space of the history"
       - alert: etcdDatabaseQuotaLowSpace
         expr: >-
           100 * last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m]) / last_over_time(etcd_server_quota_backend_bytes[5m]) > 95
-        for: 10m
+        for: 1m
         labels: { severity: critical }
-        annotations:
-          summary: "the database of {{ $labels.instance }} has {{ $value | humanize }} % of its quota; beyond it all members refuse puts"
-          mend: "raftkv compaction REVISION; --auto-compaction-retention does that by itself"
+        annotations: *space_words
       - alert: etcdExcessiveDatabaseGrowth
         expr: predict_linear(etcd_mvcc_db_total_size_in_use_in_bytes[4h], 4 * 3600) > etcd_server_quota_backend_bytes
         for: 10m
@@ -124,10 +137,30 @@ groups:
 
   - name: raftkv
     rules:
+      # A pod that is deleted or cannot be scheduled has no series `up` at all.
+      - alert: raftkvNoTargets
+        expr: >-
+          group by (cluster, namespace, job) (last_over_time(up{job=~".*(etcd|raftkv).*"}[6h])) unless group by (cluster, namespace, job) (up)
+          or on () absent(up{job=~".*(etcd|raftkv).*"})
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus finds no member of the cluster"
+          mend: "start the members, or correct the scrape configuration"
+      # Other files can fill a disk while the database is small.
+      - alert: raftkvDiskAlmostFull
+        expr: >-
+          raftkv_disk_room_bytes < 256 * 1024 ^ 2
+          or raftkv_disk_room_bytes and predict_linear(raftkv_disk_room_bytes[1h], 3600) < 0 and raftkv_disk_room_bytes offset 30m
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has room for only {{ $value | humanize1024 }}B more"
+          mend: "enlarge the disk, or delete other files; raftkv defrag returns free pages"
       - alert: raftkvOneMoreLossEndsTheQuorum
         expr: >-
-          max without (instance, pod) (raftkv_failures_tolerated) < 1
-          and max without (instance, pod) (raftkv_voters) > 1
+          max by (cluster, namespace, job) (raftkv_failures_tolerated) < 1
+          and max by (cluster, namespace, job) (raftkv_voters) > 1
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -135,8 +168,8 @@ groups:
           mend: "raftkv doctor"
       - alert: raftkvNoSpareLeft
         expr: >-
-          max without (instance, pod) (raftkv_spares) == 0
-          and max without (instance, pod) (raftkv_learners) > 0
+          max by (cluster, namespace, job) (raftkv_spares) == 0
+          and max by (cluster, namespace, job) (raftkv_learners) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -156,7 +189,7 @@ groups:
           summary: "{{ $labels.instance }} was without a leader for {{ $value | humanizeDuration }}"
           mend: "raftkv why --last 1"
       - alert: raftkvBackupBehind
-        expr: time() - max without (instance, pod) (raftkv_backup_stored_timestamp_seconds) > 120
+        expr: time() - max by (cluster, namespace, job, archive) (raftkv_backup_stored_timestamp_seconds) > 120
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -164,9 +197,9 @@ groups:
           mend: "raftkv doctor"
       - alert: raftkvBackupUnproven
         expr: >-
-          max without (instance, pod) (raftkv_backup_problems) > 0
-          or max without (instance, pod) (raftkv_backup_stored_timestamp_seconds)
-          - max without (instance, pod) (raftkv_backup_restored_timestamp_seconds) > 3600
+          max by (cluster, namespace, job, archive) (raftkv_backup_problems) > 0
+          or max by (cluster, namespace, job, archive) (raftkv_backup_stored_timestamp_seconds)
+          - max by (cluster, namespace, job, archive) (raftkv_backup_restored_timestamp_seconds) > 3600
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -174,8 +207,8 @@ groups:
           mend: "raftkv doctor"
       - alert: raftkvLastBackupTooOld
         expr: >-
-          time() - max without (instance, pod) (raftkv_last_backup_timestamp_seconds) > 7 * 86400
-          and time() - min without (instance, pod) (raftkv_record_since_timestamp_seconds) > 7 * 86400
+          time() - max by (cluster, namespace, job) (raftkv_last_backup_timestamp_seconds) > 7 * 86400
+          and time() - min by (cluster, namespace, job) (raftkv_record_since_timestamp_seconds) > 7 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -183,8 +216,8 @@ groups:
           mend: "raftkv snapshot save FILE"
       - alert: raftkvLastDrillTooOld
         expr: >-
-          time() - max without (instance, pod) (raftkv_last_drill_passed_timestamp_seconds) > 30 * 86400
-          and time() - min without (instance, pod) (raftkv_record_since_timestamp_seconds) > 30 * 86400
+          time() - max by (cluster, namespace, job) (raftkv_last_drill_passed_timestamp_seconds) > 30 * 86400
+          and time() - min by (cluster, namespace, job) (raftkv_record_since_timestamp_seconds) > 30 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -192,8 +225,8 @@ groups:
           mend: "raftkv drill --fault transfer"
       - alert: raftkvLastDrillFailed
         expr: >-
-          max without (instance, pod) (raftkv_last_drill_timestamp_seconds)
-          > max without (instance, pod) (raftkv_last_drill_passed_timestamp_seconds)
+          max by (cluster, namespace, job) (raftkv_last_drill_timestamp_seconds)
+          > max by (cluster, namespace, job) (raftkv_last_drill_passed_timestamp_seconds)
         labels: { severity: warning }
         annotations:
           summary: "the last drill failed, so the next failover might fail, too"
@@ -206,7 +239,7 @@ groups:
           summary: "{{ $labels.flag }} {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           mend: "replace the file; it is read again by itself"
       - alert: raftkvVersionsMixed
-        expr: count without (version) (count without (instance, pod) (raftkv_build_info)) > 1
+        expr: count without (version) (count by (cluster, namespace, job, version) (raftkv_build_info)) > 1
         for: 1d
         labels: { severity: warning }
         annotations:
@@ -214,8 +247,8 @@ groups:
           mend: "finish the upgrade: raftkv doctor --may-stop NAME --wait 10m"
       - alert: raftkvClocksApart
         expr: >-
-          max without (instance, pod) (raftkv_clock_timestamp_seconds - timestamp(raftkv_clock_timestamp_seconds))
-          - min without (instance, pod) (raftkv_clock_timestamp_seconds - timestamp(raftkv_clock_timestamp_seconds)) > 1
+          max by (cluster, namespace, job) (raftkv_clock_timestamp_seconds - timestamp(raftkv_clock_timestamp_seconds))
+          - min by (cluster, namespace, job) (raftkv_clock_timestamp_seconds - timestamp(raftkv_clock_timestamp_seconds)) > 1
         for: 10m
         labels: { severity: warning }
         annotations:
