@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import signal
@@ -198,3 +199,48 @@ def test_the_example_project_survives_a_bad_day_without_an_operator(shop: Shop, 
     assert min(shop.bills()) >= deployed
     assert {item.text for item in shop.kv.range(prefix="runs/")} == {"1"}
     assert worker.poll() is None
+
+
+LOGIN = """
+def login(request, user):
+    attempts = cache.get(f"logins/{user}", [])
+    if len(attempts) >= 2:
+        return HttpResponse(status=429)
+    cache.set(f"logins/{user}", [*attempts, "x" * 2000], 3600)
+    return HttpResponse()
+
+urlpatterns = [path("login/<user>", login), """
+"""A rate limit that keeps a list in the cache, as Django REST framework does."""
+
+
+@needs("pg_config")
+def test_the_example_project_gets_right_answers_or_errors_while_the_store_fills_and_empties(shop: Shop) -> None:
+    def visit(user: object) -> bool:
+        """Return whether the rate limit and the session have worked. If not, they must have failed visibly."""
+        logins = [shop.ask(f"/login/{user}")[0] for _ in range(3)]
+        answered = [status for status in logins if status != 500]
+        assert answered == [200, 200, 429][: len(answered)]
+        status, text = shop.ask("/visits")
+        assert status == 500 or int(text) == next(visits)
+        assert shop.ask(f"/products/{len(shop.confirmed)}")[0] == 200
+        return 500 not in (*logins, status)
+
+    visits, percent = itertools.count(1), "x" * 163_000
+    shop.edit("urls.py", "urlpatterns = [", LOGIN)
+    assert shop.start("manage.py", "migrate", "--run-syncdb").wait(PROGRAM_S) == 0
+    shop.serve("gunicorn")
+    assert all(shop.order(percent) for _ in range(70))
+
+    for share in range(70, 96):
+        assert shop.order(percent)
+        assert visit(share)
+    for share in range(96, 105):
+        shop.order(percent)
+        visit(share)
+    wait_for(lambda: not shop.order(percent) and shop.kv.maintenance.alarms(), "a full store")
+    assert not visit("full")
+
+    shop.start("manage.py", "raftkv_worker")
+    shop.place_all_orders()
+    wait_for(lambda: not shop.kv.maintenance.alarms(), "the end of the alarm")
+    assert visit("empty")

@@ -256,3 +256,32 @@ def test_a_store_that_must_keep_its_history_fills_up_and_has_a_limited_reserve(f
         assert cache.get_many("abcde") == {"c": "kept"}
         assert not is_accepted(lambda: cache_of(kv, prefix="django/sessions/").set("a", "ann"))
         assert 0 < fill(of_worker.commit) < 3 * PAGES
+
+
+@pytest.mark.long
+def test_whatever_frees_space_works_as_the_first_call_to_a_full_store():
+    def hold(block):
+        with block:
+            pass
+
+    with raftkv.testing.cluster(1, flags=["--quota-backend-bytes=1MB", "--limit-history=false"]) as cluster:
+        with cluster.connect(timeout=WAIT_S) as kv:
+            *_, last = [kv.queue("jobs").put("job") for _ in range(3)]
+            kv.put_many({"a": PAGE * 4, "b": PAGE * 4})
+            wait_for(kv.maintenance.alarms, "the alarm")
+
+        for call in (
+            lambda kv: hold(kv.lock("lock", ttl=600)),
+            lambda kv: hold(kv.semaphore("semaphore", 2, ttl=600)),
+            lambda kv: hold(kv.leading("leader", ttl=600)),
+            lambda kv: hold(kv.queue("jobs", ttl=600).get(timeout=WAIT_S)),
+            lambda kv: kv.queue("jobs").delete(last),
+            lambda kv: cache_of(kv).clear(),
+            lambda kv: kv.transact(lambda txn: txn.get("a") and txn.delete("a")),
+            lambda kv: kv.compact(kv.delete("b").revision),
+        ):
+            with cluster.connect(timeout=WAIT_S) as kv:
+                call(kv)
+
+        with cluster.connect(timeout=WAIT_S) as kv:
+            wait_for(lambda: not kv.maintenance.alarms(), "the end of the alarm")

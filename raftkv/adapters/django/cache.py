@@ -116,6 +116,8 @@ class RaftkvCache(BaseCache):
         return self._write([key], version, lambda: new, write, replaces=False) is not None
 
     def touch(self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        new = Entry(b"", self._expires_at(timeout))
+
         def touched(item: KeyValue | None) -> Entry | None:
             nonlocal new
             if (old := entry_in(item)) is None:
@@ -123,7 +125,6 @@ class RaftkvCache(BaseCache):
             new = replace(new, data=old.data)
             return new
 
-        new = Entry(b"", self._expires_at(timeout))
         write = partial(update, self._store.kv, self._key(key, version), touched)
         return self._write([key], version, lambda: new, write) is not None
 

@@ -105,7 +105,7 @@ def _for_alarm(facts: Facts) -> Action:
 def _for_room(facts: Facts) -> Action:
     size, limit, least = facts.size_bytes, facts.limit_bytes, facts.least_bytes
     if size <= FREE_AT * limit:
-        has_grown = size - least >= GROWTH_OF_ROOM * (CLEAR_AT * limit - least)
+        has_grown = least + GROWTH_OF_ROOM * (CLEAR_AT * limit - least) <= size <= EVICT_TO * limit
         return Action.HALVE if facts.leads and facts.history is History.SHORT and has_grown else Action.NONE
     if not _history_gives_way(facts):
         return Action.NONE

@@ -89,9 +89,10 @@ def test_the_metrics_of_a_new_leader_equal_etcds(both: Both) -> None:
         "etcd_server_leader_changes_seen_total",
         "etcd_server_proposals_pending",
         "etcd_server_proposals_failed_total",
-        "etcd_server_quota_backend_bytes",
     ):
         assert ours[name, frozenset()] == theirs[name, frozenset()], name
+    quota = "etcd_server_quota_backend_bytes", frozenset()
+    assert 0 < ours[quota] <= theirs[quota]  # The memory or the disk of this host can allow less.
     assert ours["etcd_server_version", frozenset({("server_version", "3.7.1")})] == 1
     assert ours["etcd_cluster_version", frozenset({("cluster_version", "3.7")})] == 1
     member = int(both.ours.post("/v3/cluster/member/list", {}).json["header"]["member_id"])
