@@ -2,7 +2,7 @@
 
     make nemesis ROUNDS=100                              one to three random faults a round
     make nemesis ROUNDS=120 ARGS="--scenario members"    one fault a round, of one scenario
-    make nemesis ROUNDS=120 ARGS="--scenario all"        so many rounds of each of the twelve scenarios
+    make nemesis ROUNDS=120 ARGS="--scenario all"        so many rounds of each of the thirteen scenarios
     make nemesis ROUNDS=100 ARGS="--nodes 2"             two nodes with a tie-breaker; 4 is possible, too
 
 Clusters and the files of failed rounds are below ``.raftkv/nemesis/``, on the disk of the checkout: a tmpfs would hide
@@ -165,8 +165,8 @@ def report(result: Round, played: int, total: int, seconds: float) -> None:
     known = sum(operation.known for operation in result.history)
     say(
         f"{played}/{total} {result.seed}: {word_for(result)}; {'; '.join(result.did)}; {known} done, "
-        f"{len(result.unknown)} unknown, outage {result.outage_s:.1f} s, took {result.seconds:.0f} s "
-        f"({3600 * played / seconds:.0f} an hour)"
+        f"{len(result.unknown)} unknown, {result.expired_count} expired, outage {result.outage_s:.1f} s, "
+        f"took {result.seconds:.0f} s ({3600 * played / seconds:.0f} an hour)"
     )
     if result.problem is not None:
         say(f"  {result.problem}")

@@ -10,6 +10,7 @@ Not covered: full disks and power cuts, which need separate disks (`tests/storag
 from __future__ import annotations
 
 import random
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -22,6 +23,8 @@ from tests.nemesis.members import Slots
 from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 
 HOLD_S = (0.2, 2.5)
+OUTAGE_S = 4.0
+"""Long enough that a TTL leaves its bounds if this time is not counted, or counted later."""
 COMPACT_TIMEOUT_S = 2.0
 MOVE_TIMEOUT_S = 2.0
 
@@ -116,6 +119,28 @@ class Nemesis:
             return "no leader to stop"
         self.cluster.stop(leader)
         return f"stopped the leader {leader}"
+
+    # Outages that TTLs must count
+
+    def long_stop(self) -> str:
+        self._serve(OUTAGE_S / 2)
+        self.kill_all()
+        threading.Event().wait(OUTAGE_S)
+        self._serve(OUTAGE_S)
+        return f"killed all for {OUTAGE_S:g} s, and later {self.move_leader()}"
+
+    def long_hang(self) -> str:
+        self._serve(OUTAGE_S / 2)
+        leader = self._leader()
+        said = self._pause(self._others(leader))
+        threading.Event().wait(OUTAGE_S)
+        self._kill([leader])
+        self._serve(OUTAGE_S)
+        return f"{said} for {OUTAGE_S:g} s, restarted {leader}, and later {self.move_leader()}"
+
+    def _serve(self, for_s: float) -> None:
+        self.restore()
+        threading.Event().wait(for_s)
 
     # Links
 
@@ -274,6 +299,8 @@ FAULTS: dict[str, Callable[[Nemesis], str]] = {
     "pause-leader": Nemesis.pause_leader,
     "pause-majority": Nemesis.pause_majority,
     "stop-leader": Nemesis.stop_leader,
+    "long-stop": Nemesis.long_stop,
+    "long-hang": Nemesis.long_hang,
     "cut-off-leader": Nemesis.cut_off_leader,
     "cut-off-one": Nemesis.cut_off_one,
     "reset-leader": Nemesis.reset_leader,
@@ -299,6 +326,7 @@ SCENARIOS: dict[str, list[str]] = {
     "kill-majority": ["kill-majority", "kill-all"],
     "hang": ["pause-one", "pause-leader", "pause-majority"],
     "stop": ["stop-leader"],
+    "time": ["long-stop", "long-hang"],
     "partition": ["cut-off-leader", "cut-off-one", "shatter", "reset-leader"],
     "one-way": ["leader-is-deaf", "leader-is-mute", "one-way"],
     "bridge": ["bridge", "flap"],

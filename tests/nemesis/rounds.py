@@ -6,6 +6,7 @@ every node accepts a write at the end. Then these checks follow:
 - the history of all clients is linearizable, by both methods;
 - every acknowledged put is in the store's history at its revision, unless that was compacted;
 - all nodes have the same hash at the same revision;
+- no TTL has ended early or late (`tests.lifetimes`);
 - no node has exited by itself.
 """
 
@@ -25,6 +26,7 @@ from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.lab.linearizability.history import HistoryError, Operation
 from tests.nemesis.clients import Clients
 from tests.nemesis.faults import Nemesis, Step, draw_plan
+from tests.nemesis.ttls import watched_ttls
 from tests.support import wait_for
 
 SUCCESSES_BEFORE, BEFORE_S = 100, 5.0
@@ -62,6 +64,7 @@ class Round:
     problem: str | None = None
     is_void: bool = False
     history: Sequence[Operation] = ()
+    expired_count: int = 0
     seconds: float = 0.0
 
     @property
@@ -95,9 +98,13 @@ def play(
     nemesis = Nemesis(cluster, rng)
     with Clients(cluster.endpoints, name=seed, seed=seed) as clients:
         try:
-            _under_faults(clients, nemesis, plan, result, longest_hold_s)
+            with watched_ttls(cluster.endpoints, seed) as lifetimes:
+                _under_faults(clients, nemesis, plan, result, longest_hold_s)
+            result.expired_count = lifetimes.ended_count
             result.history = clients.recorder.operations
             _judge(cluster, clients, result, carried)
+            if lifetimes.early or lifetimes.late:
+                raise Failed(f"TTLs ended early: {lifetimes.early[:3]}; late: {lifetimes.late[:3]}")
         except (
             Failed,
             LabError,

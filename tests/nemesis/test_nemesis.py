@@ -43,5 +43,13 @@ def test_histories_are_linearizable_and_nodes_agree_under_random_faults(
     assert sum(operation.known for operation in result.history) >= 200
 
 
+def test_ttls_end_on_time_after_a_stop_of_all_members(cluster: LocalCluster, carried: list[Operation]) -> None:
+    result = play(cluster, "time", faults=["long-stop"], single=True, carried=carried, longest_hold_s=0.5)
+
+    carried += result.unknown
+    assert result.problem is None, f"{result.did}: {result.problem}"
+    assert result.expired_count > 0
+
+
 def test_every_fault_occurs_in_a_scenario() -> None:
     assert {fault for faults in SCENARIOS.values() for fault in faults} == set(FAULTS)
