@@ -17,11 +17,11 @@ from raftkv.node.health.peer_table import PeerTable
 from raftkv.node.health.serving import Serving, Trouble
 from raftkv.node.health.waits import Waits
 from raftkv.node.health.watchdogs import HealthMonitor
-from raftkv.node.pacing import FAR_BEHIND_S, Pacer, SnapshotWaits, stragglers
+from raftkv.node.pacing import FAR_BEHIND_S, SILENT_S, Pacer, SnapshotWaits, stragglers
 from raftkv.node.requests.requests import Requests
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId
-from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, PeerLoad, PeerLost
+from raftkv.transport.events import PeerCondition, PeerConnected, PeerEvent, PeerLoad
 
 log = logging.getLogger("raftkv.node")
 
@@ -71,17 +71,10 @@ class Load:
     def handle(self, event: PeerEvent) -> None:
         self.peer_table.handle(event, self._loop.time())
         match event:
-            case PeerLoad(node, backlog_s):
-                if backlog_s and (event.member or node) in self._unhelped():
-                    backlog_s = 0.0
-                self.pacer.peer_reported(node, backlog_s, self._loop.time(), member=event.member)
             case PeerCondition(node):
                 self._snapshot_waits.reached(node, event.commit_index)
             case PeerConnected():
                 self.peer_loads.repeat()
-            case PeerLost(node):
-                self.pacer.peer_reported(node, 0.0, self._loop.time())
-                self._snapshot_waits.peer_lost(node)
 
     def _unhelped(self) -> set[NodeId]:
         return stragglers(self._raft, self.peer_table, self._loop.time(), self.pacer.speed)
@@ -136,7 +129,8 @@ class Load:
         """Decide how much may be proposed until the next tick. Returns a report for the peers if one is due."""
         now_s = self._loop.time()
         waiting = self._snapshot_waits.waiting(now_s, lambda: remote | self._unhelped())
-        self.pacer.peer_reported(self._raft.node_id, FAR_BEHIND_S if waiting else 0.0, now_s, member=waiting)
+        backlogs_s = [one for one in self.peer_table.backlogs_s(now_s - SILENT_S) if one[0] not in self._unhelped()]
+        self.pacer.help([*backlogs_s, (waiting, FAR_BEHIND_S)] if waiting else backlogs_s)
         requests.pace(now_s, members=members)
         self.lags.tick(now_s, backlog_s=self.pacer.backlog_s)
         strain = 0.0 if self._monitor is None else self._monitor.judge.recent_strain

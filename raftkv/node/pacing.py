@@ -94,8 +94,7 @@ class Pacer:
         self._speed = RecentRatio(1.0)
         self._own_share = RecentRatio(1.0)
         self.slowed_shares: dict[NodeId, float] = {}
-        self._peers: dict[NodeId, tuple[float, NodeId, float]] = {}
-        """The backlog that each peer has reported, the member that has it, and the time of the report."""
+        self._backlogs_s: Collection[tuple[NodeId, float]] = ()
         self._measure_at = math.inf
         self._measured_bytes = math.inf
         self._measured_entries = self._ignored_entries = 0
@@ -120,9 +119,9 @@ class Pacer:
         """Record that this node has ignored new entries, and how many committed entries it lacks."""
         self._ignored_entries = lacking_count
 
-    def peer_reported(self, node: NodeId, backlog_s: float, now_s: float, *, member: NodeId = NO_NODE) -> None:
-        """Record the backlog that `node` has reported for `member`, by default for itself."""
-        self._peers[node] = (backlog_s, member or node, now_s)
+    def help(self, backlogs_s: Collection[tuple[NodeId, float]]) -> None:
+        """Set the other members for which writes are slowed down, with their backlogs."""
+        self._backlogs_s = backlogs_s
 
     @property
     def speed(self) -> float:
@@ -198,12 +197,9 @@ class Pacer:
         """Return the limit as a multiple of the speed, and the member that is the reason."""
         own = max(HELP_SHARE, 2 - self.backlog_s / OWN_TARGET_S) if self.backlog_s < OWN_BACKLOG_MAX_S else 0.0
         lowest = (own, self._node)
-        for node, (backlog_s, member, reported_at) in list(self._peers.items()):
-            if not backlog_s or self._now_s - reported_at > SILENT_S:
-                del self._peers[node]
-            else:
-                factor = max(HELP_SHARE, 2 - backlog_s / PEER_TARGET_S)
-                lowest = lowest if lowest[0] < factor else (factor, member)
+        for member, backlog_s in self._backlogs_s:
+            factor = max(HELP_SHARE, 2 - backlog_s / PEER_TARGET_S)
+            lowest = lowest if lowest[0] < factor else (factor, member)
         return lowest
 
 
@@ -229,28 +225,29 @@ class SnapshotWaits:
     def __init__(self, raft: Raft, peers: PeerTable) -> None:
         self._raft = raft
         self._since: dict[NodeId, float] = {}
-        self._helped: set[NodeId] = set()
+        self._helped: dict[NodeId, float] = {}
+        """The stream of each peer on which no new help begins, identified by the end of the previous one."""
         self._peers = peers
 
     def began(self, node: NodeId, now_s: float) -> None:
-        if node not in self._helped:
-            self._helped.add(node)
+        if self._has_new_stream(node):
+            self._helped[node] = self._peers[node].lost_at[-1]
             self._since[node] = now_s
 
     def reached(self, node: NodeId, commit_index: int) -> None:
         """A member that is within the log now, and later needs a snapshot on the same connection, is too slow to help."""
-        if commit_index >= self._raft.first_index:
-            self._helped.add(node)
+        if commit_index >= self._raft.first_index and self._has_new_stream(node):
+            self._helped[node] = self._peers[node].lost_at[-1]
+            self._since.pop(node, None)
 
-    def peer_lost(self, node: NodeId) -> None:
-        self._helped.discard(node)
-        self._since.pop(node, None)
+    def _has_new_stream(self, node: NodeId) -> bool:
+        return self._helped.get(node) != self._peers[node].lost_at[-1]
 
     def waiting(self, now_s: float, unhelped: Callable[[], Collection[NodeId]] = tuple) -> NodeId:
         """Return a follower for which writes should be slowed down; 0 if there is none."""
         followers = self._raft.status().followers if self._since else {}
         for node, since_s in list(self._since.items()):
-            follower = followers.get(node)
+            follower = None if self._has_new_stream(node) else followers.get(node)
             is_slow = now_s - self._peers[node].slow_snapshot_at < SLOW_SNAPSHOT_S
             if follower is None or follower.state is ProgressState.REPLICATE or now_s - since_s > SNAPSHOT_HELP_S:
                 del self._since[node]

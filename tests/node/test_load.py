@@ -24,7 +24,7 @@ def slowed_by(load: Load) -> int:
 async def test_the_help_for_a_member_ends_with_its_connection(need: str, monkeypatch: pytest.MonkeyPatch) -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
     monkeypatch.setattr(Raft, "status", lambda _: SimpleNamespace(followers={2: follower}))
-    monkeypatch.setattr("raftkv.node.pacing.SILENT_S", 3600.0)
+    monkeypatch.setattr("raftkv.node.load.SILENT_S", 3600.0)
     load = Load(new_raft(voters=(1, 2, 3)), None, FlightRecord(run=1), tick_s=0.01, has_tie_breaker=lambda: False)
     if need == "snapshot":
         load.snapshot_wanted(2)

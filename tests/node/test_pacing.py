@@ -10,7 +10,7 @@ import pytest
 from raftkv.node import pacing
 from raftkv.node.pacing import Pacer, SnapshotWaits
 from raftkv.raft.progress import ProgressState
-from raftkv.transport.events import PeerCondition, PeerConnected, PeerLost, SnapshotSlow
+from raftkv.transport.events import PeerCondition, PeerConnected, PeerLoad, PeerLost, SnapshotSlow
 from tests.node.support import new_raft, peers_after
 
 SPEED = 10e6
@@ -22,6 +22,7 @@ class Model:
 
     def __init__(self, *, waiting_bytes: float = 0) -> None:
         self.pacer = Pacer(1, 0.0)
+        self.peers = peers_after()
         self.now_s = self.queued_bytes = 0.0
         self.waiting_bytes = waiting_bytes
 
@@ -36,7 +37,8 @@ class Model:
                 pacer.applied(applied, applied / speed)
             self.waiting_bytes -= applied
             if peer_s:
-                pacer.peer_reported(2, peer_s, self.now_s)
+                self.peers.handle(PeerLoad(2, peer_s, 0.0), self.now_s)
+            pacer.help(self.peers.backlogs_s(self.now_s - pacing.SILENT_S))
             pacer.update(self.now_s, waiting_bytes=int(self.waiting_bytes), members=3, has_queued=self.queued_bytes > 1)
             self.queued_bytes = min(self.queued_bytes + offered * TICK_S, SPEED)
             proposed = math.ceil(min(self.queued_bytes, max(0, pacer.allowance_bytes)))
@@ -96,14 +98,16 @@ def test_the_slowest_member_still_serves_its_own_clients() -> None:
 
 def test_a_follower_gets_help_for_its_snapshots_once_per_connection() -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
-    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers_after())
+    waits = SnapshotWaits(
+        SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers := peers_after()
+    )
     waits.began(2, 0.0)
     assert (waits.waiting(1.0), waits.waiting(pacing.SNAPSHOT_HELP_S + 1)) == (2, 0)
 
     waits.began(2, 100.0)
     assert waits.waiting(101.0) == 0
 
-    waits.peer_lost(2)
+    peers.handle(PeerLost(2), 150.0)
     waits.began(2, 200.0)
     assert waits.waiting(201.0) == 2
     follower.state = ProgressState.REPLICATE

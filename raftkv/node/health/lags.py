@@ -8,47 +8,35 @@ the commit, so the longer one counts.
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from operator import itemgetter
-from typing import Final
-
+from raftkv.node.health.entry_ages import STEP_S, EntryAges
 from raftkv.node.health.peer_table import PeerTable
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.lag import LAG_MAX_S, Lag
 from raftkv.raft.progress import ProgressState
 from raftkv.raft.types import NodeId
 
-STEP_S: Final = 0.1
-"""Resolution of the times. A shorter wait to be applied counts as none, so that a healthy member reports nothing."""
-SAMPLES_MAX: Final = 1024
-"""At this number of samples, every second one of the older half is dropped."""
-
 
 class Lags:
     """Records when entries were committed. Call `tick` regularly, with the time of a monotonic clock.
 
     Attributes:
-        applying_s: for how long committed entries wait to be applied on this node.
+        applying_s: for how long committed entries wait to be applied on this node; 0 up to `STEP_S`, so that a
+            healthy member reports nothing.
     """
 
     def __init__(self, raft: Raft, peers: PeerTable, now_s: float) -> None:
         self._raft = raft
-        self._now_s = now_s
-        self._commits = [(raft.commit_index, now_s)]
+        self._commits = EntryAges(raft.commit_index, now_s)
         self._term, self._index_before_term = raft.term, raft.commit_index
         self._peers = peers
         self.applying_s = 0.0
 
     def tick(self, now_s: float, *, backlog_s: float) -> None:
         """`backlog_s` is the pacer's estimate. It shows a long wait early, when many entries arrive at once."""
-        self._now_s, commits = now_s, self._commits
         if self._raft.term != self._term:
-            self._term, self._index_before_term = self._raft.term, commits[-1][0]
-        if self._raft.commit_index > commits[-1][0] and now_s - commits[-1][1] >= STEP_S:
-            commits.append((self._raft.commit_index, now_s))
-            if len(commits) >= SAMPLES_MAX:
-                del commits[1 : SAMPLES_MAX // 2 : 2]
-        waited_s = self._age_after(self._raft.applied_index)
+            self._term, self._index_before_term = self._raft.term, self._commits.last_index
+        self._commits.tick(self._raft.commit_index, now_s)
+        waited_s = self._commits.age_after(self._raft.applied_index)
         self.applying_s = round(max(waited_s, backlog_s), 1) if waited_s > STEP_S else 0.0
 
     def measured(self) -> dict[NodeId, Lag]:
@@ -63,7 +51,7 @@ class Lags:
         for node, one in status.followers.items():
             seconds = max(0.0, totals_s[node] - fastest_s)
             # Entries from before this node's start might be much older than they seem.
-            is_known = one.match_index >= max(1, self._commits[0][0]) or seconds > LAG_MAX_S
+            is_known = one.match_index >= max(1, self._commits.first_index) or seconds > LAG_MAX_S
             lags[node] = Lag(
                 entries=max(0, status.commit_index - one.match_index),
                 seconds=seconds if is_known else None,
@@ -74,11 +62,5 @@ class Lags:
     def _total_s(self, node: NodeId, match_index: int) -> float:
         if not match_index:  # It has confirmed nothing since the election, but might have all earlier entries.
             match_index = self._index_before_term if self._term == self._raft.term else self._raft.commit_index
-        storing_s = max(0.0, self._age_after(match_index) - self._peers[node].lasting_round_trip_s)
+        storing_s = max(0.0, self._commits.age_after(match_index) - self._peers[node].lasting_round_trip_s)
         return max(storing_s, self._peers[node].applying_s)
-
-    def _age_after(self, index: int) -> float:
-        """Return for how long the entry after `index` has been committed, at least."""
-        if index >= self._commits[-1][0]:
-            return 0.0
-        return self._now_s - self._commits[bisect_right(self._commits, index, key=itemgetter(0))][1]

@@ -7,7 +7,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.raft.types import NodeId
+from raftkv.raft.types import NO_NODE, NodeId
 from raftkv.transport.events import (
     PeerCondition,
     PeerConnected,
@@ -32,6 +32,7 @@ class Peer:
         silent_s: time since something arrived from it, without the stalls of this process; None before the first time.
         condition: its last report on the current stream.
         wait_s: the wait in its last report on any stream (`waits`).
+        backlog_s, backlog_member, backlog_at: the backlog that it has reported on this stream, for whom, and when.
         strain: see `peer_loads`.
         applying_s: see `lags`.
         round_trip_s, lasting_round_trip_s: see `RoundTripMeasured`.
@@ -44,6 +45,9 @@ class Peer:
     silent_s: float | None = None
     condition: PeerCondition | None = None
     wait_s: float | None = None
+    backlog_s: float = 0.0
+    backlog_member: NodeId = NO_NODE
+    backlog_at: float = -math.inf
     strain: float = 0.0
     applying_s: float = 0.0
     round_trip_s: float = 0.0
@@ -70,6 +74,11 @@ class PeerTable:
     def round_trips_s(self) -> dict[NodeId, float]:
         return {node: peer.round_trip_s for node, peer in self._peers.items() if peer.is_connected}
 
+    def backlogs_s(self, since: float) -> list[tuple[NodeId, float]]:
+        """Return the backlogs that were reported since this time, each after the member that has it."""
+        peers = self._peers.values()
+        return [(one.backlog_member, one.backlog_s) for one in peers if one.backlog_s and one.backlog_at >= since]
+
     def tick(self, passed_s: float) -> None:
         for peer in self._peers.values():
             if peer.silent_s is not None:
@@ -86,7 +95,7 @@ class PeerTable:
                     is_connected=True, silent_s=peer.silent_s, wait_s=peer.wait_s, lost_at=peer.lost_at
                 )
             case PeerLost():
-                peer.is_connected, peer.condition, peer.round_trip_s = False, None, 0.0
+                peer.is_connected, peer.condition, peer.round_trip_s, peer.backlog_s = False, None, 0.0, 0.0
                 peer.lost_at = (*peer.lost_at[1:], now_s)
             case PeerDead():
                 peer.is_dead = True
@@ -94,7 +103,8 @@ class PeerTable:
                 peer.silent_s = 0.0
             case PeerCondition():
                 peer.condition, peer.wait_s, peer.silent_s = event, event.wait_s, 0.0
-            case PeerLoad():
+            case PeerLoad(node):
+                peer.backlog_s, peer.backlog_member, peer.backlog_at = event.backlog_s, event.member or node, now_s
                 peer.strain, peer.applying_s = event.strain, event.applying_s
             case RoundTripMeasured():
                 peer.round_trip_s, peer.lasting_round_trip_s = event.round_trip_s, event.lasting_s

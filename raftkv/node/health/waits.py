@@ -20,9 +20,9 @@ report their own timeouts for this.
 from __future__ import annotations
 
 import math
-from collections import deque
 from typing import Final
 
+from raftkv.node.health.entry_ages import EntryAges
 from raftkv.node.health.health import HealthSample
 from raftkv.node.health.peer_table import PeerTable
 from raftkv.node.health.serving import REFUSE_AFTER_S, Trouble
@@ -39,9 +39,6 @@ UNANSWERED_KEPT_S: Final = 2.0
 """How long a member refuses requests after an unanswered write. Only a new write can show that it has recovered."""
 STARVED: Final = "its process gets too little processor time"
 UNANSWERED: Final = "its writes do not reach the leader"
-MARK_EVERY_S: Final = 0.05
-MARKS_MAX: Final = 1200
-"""Older marks are dropped, so a wait for entries counts up to a minute or more."""
 
 
 class Waits:
@@ -60,8 +57,7 @@ class Waits:
         self._excused_at = 0.0
         self._has_caught_up = False
         self._term = raft.term
-        self._marks: deque[tuple[int, float]] = deque(maxlen=MARKS_MAX)
-        """Indexes that are not applied yet, and since when each is known."""
+        self._known = EntryAges(0, 0.0)
         self._trouble = Trouble()
         self.patience_s = math.inf
 
@@ -132,19 +128,15 @@ class Waits:
         return not has_quorum(raft.membership, {raft.node_id, *connected})
 
     def _behind_s(self, done_index: int) -> float:
-        raft, marks = self._raft, self._marks
-        if raft.term != self._term:  # The time of an election is nobody's fault.
-            self._term, self._leader_wait_s = raft.term, 0.0
-            marks.clear()
+        raft = self._raft
         known_index = raft.last_index
         if raft.leader != raft.node_id:
             known_index = max([raft.commit_index, *(report.commit_index for report in self._peers.conditions())])
-        while marks and not done_index < marks[0][0] <= known_index:
-            marks.popleft()
-        last_index, last_s = marks[-1] if marks else (done_index, -math.inf)
-        if known_index > last_index and self._now_s - last_s >= MARK_EVERY_S:
-            marks.append((known_index, self._now_s))
-        return self._now_s - marks[0][1] if marks else 0.0
+        # The time of an election is nobody's fault, and a lost peer's report no longer counts.
+        if raft.term != self._term or known_index < self._known.last_index:
+            self._term, self._leader_wait_s, self._known = raft.term, 0.0, EntryAges(known_index, self._now_s)
+        self._known.tick(known_index, self._now_s)
+        return self._known.age_after(done_index)
 
     def _lead(self, wait_s: float) -> None:
         if wait_s >= self._leader_wait_s or self._now_s - self._leader_waited_at > LEADER_WAIT_KEPT_S:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.node.health.lags import SAMPLES_MAX, Lags
+from raftkv.node.health.entry_ages import SAMPLES_MAX
+from raftkv.node.health.lags import Lags
 from raftkv.raft.lag import has_caught_up
 from raftkv.transport.events import PeerConnected, PeerLoad, RoundTripMeasured
 from tests.node.support import peers_after

@@ -48,7 +48,7 @@ def test_a_follower_is_impaired_while_its_fault_lasts(cause):
     found = trouble(waits, 1.6, **CAUSES[cause])
 
     assert cause in found.reason
-    assert found.waited_s == pytest.approx(1.5)
+    assert found.waited_s == pytest.approx(1.5, abs=0.11)
     assert not run(waits, 0.1)
 
 
