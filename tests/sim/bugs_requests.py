@@ -37,7 +37,7 @@ def read_before_the_first_commit_of_the_term(plant: Planter) -> None:
 @bug(27, seed=1)
 def older_heartbeats_confirm_a_read(plant: Planter) -> None:
     original = Leader._confirm_reads
-    plant(reads, "ROUNDS_IN_FLIGHT_MAX", 2)  # With only one, older and newer heartbeats are rarely in transit together.
+    plant(reads, "ROUNDS_AT_ONCE", 2)  # With only one, older and newer heartbeats are rarely in transit together.
 
     def confirm(self: Leader, state: State) -> None:
         if self._reads.unsent:

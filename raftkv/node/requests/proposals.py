@@ -24,6 +24,7 @@ from typing import Any
 
 from raftkv.errors import LEADER_CHANGED, Outcome, Unavailable
 from raftkv.node.requests.admission import Admission
+from raftkv.node.requests.window import Clock, Window
 from raftkv.node.requests.write_queue import Submission, WriteQueue
 from raftkv.pb import store_pb2
 from raftkv.raft.types import NodeId, Proposal
@@ -35,12 +36,12 @@ BATCH_COMMANDS_MAX = 4096
 a txn counts as one command.
 """
 BATCHES_IN_FLIGHT_MAX = 8
-"""Maximum number of proposed batches without a result; enough to keep the followers busy."""
+"""Maximum number of proposed batches without a result, unless the window is larger."""
 BATCHES_AT_ONCE = 2
-"""While this many batches are in progress, at most one batch per tick is sent without being full. On a fast network,
-this makes batches larger, and gave a sixth more unary puts per second than a value of eight. On a slow network, a new
-command waits for the next tick, and not for the results of earlier batches.
+"""The least size of the window. Beyond the window, at most one batch per tick is sent without being full. This gave a
+sixth more unary puts per second than a value of eight.
 """
+BATCH_COST_S = 0.001
 DUE_S = 0.25
 DUE_BYTES_PER_S = 50_000
 """A batch is overdue after `DUE_S`, plus the time to send it at this rate."""
@@ -52,6 +53,7 @@ class Batch:
     proposal: Proposal
     submissions: list[Submission] = field(default_factory=list)
     count: int = 0
+    sent_at: float = 0.0
     age_s: float = 0.0
     """For how long the batch has waited for the current leader."""
 
@@ -71,7 +73,7 @@ class Batch:
 class Proposals:
     """The commands that wait to be proposed, and the proposed batches that have no result yet."""
 
-    def __init__(self, origin: NodeId, incarnation: int, first_sequence: int = 1) -> None:
+    def __init__(self, origin: NodeId, incarnation: int, first_sequence: int = 1, clock: Clock | None = None) -> None:
         self.origin = origin
         self.incarnation = incarnation
         self._head = batch_head((origin, incarnation))
@@ -81,8 +83,9 @@ class Proposals:
         self._given_up: dict[int, Batch] = {}
         """Recent batches whose callers have received errors, but which might still be applied (`LateResult`)."""
         self._next_sequence = first_sequence
+        self._window = Window(least=BATCHES_AT_ONCE, cost_s=BATCH_COST_S, clock=clock)
         self._may_overlap = False
-        """Whether this tick still allows one batch beyond `BATCHES_AT_ONCE`."""
+        """Whether this tick still allows one batch beyond the window."""
 
     @property
     def is_idle(self) -> bool:
@@ -127,7 +130,7 @@ class Proposals:
         return any(connection in batch.connections for batch in self._in_flight.values())
 
     def tick(self) -> None:
-        """Allow one more batch beyond `BATCHES_AT_ONCE`."""
+        """Allow one more batch beyond the window."""
         self._may_overlap = True
 
     def overdue_s(self, passed_s: float) -> float:
@@ -148,11 +151,16 @@ class Proposals:
         more batch is reserved for them.
         """
         queue, in_flight_count = self.queue, len(self._in_flight)
-        if in_flight_count >= BATCHES_IN_FLIGHT_MAX:
-            allowance_bytes = 0
-        if in_flight_count > BATCHES_IN_FLIGHT_MAX or not (queue.first or (allowance_bytes > 0 and queue)):
+        if not queue:
             return None
-        if in_flight_count >= BATCHES_AT_ONCE and queue.bytes < BATCH_BYTES_MAX:
+        window_size = self._window.size
+        if in_flight_count >= max(window_size, BATCHES_IN_FLIGHT_MAX):
+            allowance_bytes = 0
+        if in_flight_count > max(self._window.link_size, BATCHES_IN_FLIGHT_MAX) or not (
+            queue.first or allowance_bytes > 0
+        ):
+            return None
+        if in_flight_count >= window_size and queue.bytes < BATCH_BYTES_MAX:
             if not self._may_overlap:
                 return None
             self._may_overlap = False
@@ -184,7 +192,7 @@ class Proposals:
         chunks[0] = self._head + numbers.SerializeToString()
         if has_users:
             chunks[0] += store_pb2.CommandBatch(callers=_callers(submissions)).SerializeToString()
-        batch = Batch(sequence, Proposal(b"".join(chunks)), submissions, count)
+        batch = Batch(sequence, Proposal(b"".join(chunks)), submissions, count, self._window.sent(weight, size))
         self._in_flight[sequence] = batch
         return batch
 
@@ -211,7 +219,7 @@ class Proposals:
 
     def _drop_given_up(self) -> None:
         """Drop old batches. The state machine rejects a batch as soon as a later one has a floor above it."""
-        oldest = self._next_sequence - 4 * BATCHES_IN_FLIGHT_MAX
+        oldest = self._next_sequence - 3 * BATCHES_IN_FLIGHT_MAX - max(self._window.link_size, BATCHES_IN_FLIGHT_MAX)
         self._given_up = {sequence: batch for sequence, batch in self._given_up.items() if sequence >= oldest}
 
     def resolve(self, sequence: int, answers: Sequence[Any] | None) -> bool:
@@ -228,6 +236,7 @@ class Proposals:
             self._drop_given_up()
         if batch is None:
             return False
+        self._window.answered(batch.sent_at)
         self.admission.ended(batch.count)
         position = 0
         for submission in batch.submissions:

@@ -2,10 +2,9 @@
 
     read ──► waiting ──► asked (one context for all) ──► confirmed at an index ──► index applied ──► response
 
-A read that arrives during a round waits for the next one, because the round must start after the read (Raft
-dissertation §6.4). The next round starts only when the single-key reads of the previous round have their results, so
-that rounds under load are fewer and larger. Starting each round at once would almost halve the number of responses per
-second.
+A read cannot join a round in flight, because the round must start after the read (Raft dissertation §6.4). On a long
+link, it gets a round of its own (`window.py`). Otherwise, the next round starts only when the single-key reads of the
+previous one have their results. Starting each round at once would almost halve the responses per second under load.
 """
 
 from __future__ import annotations
@@ -20,10 +19,11 @@ from google.protobuf.message import DecodeError, EncodeError
 
 from raftkv.errors import Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.node.requests.deadlines import Reply
+from raftkv.node.requests.window import Clock, Window
 from raftkv.state.machine import Postponed, StateMachine
 
-ROUNDS_IN_FLIGHT_MAX = 1
-"""Reads that arrive during a round of heartbeats share the next one."""
+ROUNDS_AT_ONCE = 1
+ROUND_COST_S = 0.0005
 LARGER_THAN_A_MESSAGE = "raftkv: the answer is larger than 2 GiB; ask for less at a time"
 JOB_WEIGHT_MAX = 256
 """Maximum weight (estimated duration) of a group of reads. Between two groups, the apply thread applies entries."""
@@ -43,15 +43,17 @@ class Read:
 class Reads:
     """The linearizable reads that clients have requested from one node."""
 
-    def __init__(self, *, first_context: int) -> None:
+    def __init__(self, *, first_context: int, clock: Clock | None = None) -> None:
         self.waiting: list[Read] = []
         """Reads that wait for the next heartbeat round."""
         self._asked: dict[int, list[Read]] = {}
+        self._asked_at: dict[int, float] = {}
+        self._window = Window(least=ROUNDS_AT_ONCE, cost_s=ROUND_COST_S, clock=clock)
         self.confirmed: list[tuple[int, list[Read]]] = []
         """Reads that wait until the entries up to an index are applied, together with this index."""
         self._running: dict[Read, None] = {}
         self._gets: set[Read] = set()
-        """Unfinished reads of single keys. The last heartbeat round has confirmed all of these reads."""
+        """Unfinished reads of single keys. All of them are confirmed."""
         self._next_context = first_context
 
     @property
@@ -69,9 +71,9 @@ class Reads:
 
     def next_round(self) -> int | None:
         """Move all waiting reads into a new round, and return the context to pass to `Raft.read_index`. Returns None if
-        no read waits, or if the previous round is unconfirmed or still has unfinished reads of single keys.
+        no read waits, or if they must wait for earlier rounds.
         """
-        if not self.waiting or len(self._asked) >= ROUNDS_IN_FLIGHT_MAX or self._gets:
+        if not self.waiting or len(self._asked) >= self._window.size or (self._gets and not self._window.is_widened):
             return None
         self.waiting = [read for read in self.waiting if not read.future.done()]
         if not self.waiting:
@@ -79,6 +81,7 @@ class Reads:
         context = self._next_context
         self._next_context += 1
         self._asked[context] = self.waiting
+        self._asked_at[context] = self._window.sent(len(self.waiting))
         self.waiting = []
         return context
 
@@ -87,16 +90,18 @@ class Reads:
         reads = self._asked.pop(context, None)
         if reads is None:
             return
+        asked_at = self._asked_at.pop(context)
         if index is None:
             self.waiting = reads + self.waiting
         else:
+            self._window.answered(asked_at)
             self.confirmed.append((index, reads))
 
     def ask_again(self) -> None:
         """Let all unconfirmed reads wait for another round, after a change of the leader or a lost message."""
         for reads in self._asked.values():
             self.waiting.extend(reads)
-        self._asked.clear()
+        self._asked, self._asked_at = {}, {}
 
     def take_ready(self, applied_index: int) -> list[Read]:
         """Remove and return the reads that were confirmed at `applied_index` or before."""
@@ -134,7 +139,7 @@ class Reads:
     def fail_unconfirmed(self, message: str) -> None:
         """Return an error for all reads that were not confirmed by a heartbeat round yet."""
         groups = [self.waiting, *self._asked.values()]
-        self.waiting, self._asked = [], {}
+        self.waiting, self._asked, self._asked_at = [], {}, {}
         _fail(groups, message)
 
     def fail_linearizable(self, message: str) -> None:
@@ -146,6 +151,7 @@ class Reads:
     def fail_all(self, message: str) -> None:
         groups = [self.waiting, *self._asked.values(), *(reads for _, reads in self.confirmed), self._running]
         self.waiting, self._asked, self.confirmed, self._running = [], {}, [], {}
+        self._asked_at.clear()
         self._gets.clear()
         _fail(groups, message)
 

@@ -72,10 +72,10 @@ class Requests:
         self._pacer = pacer
         self._wake = wake
         self._wake_now = wake_now
-        self._proposals = Proposals(raft.node_id, incarnation, first_sequence)
+        self._proposals = Proposals(raft.node_id, incarnation, first_sequence, self._loop.time)
         self.queue = self._proposals.queue
         self.admission = self._proposals.admission
-        self._reads = Reads(first_context=incarnation << CONTEXT_BITS)
+        self._reads = Reads(first_context=incarnation << CONTEXT_BITS, clock=self._loop.time)
         self._applied_index = 0
         self.retry_timer = RetryTimer(repropose_ticks)
         self._deadlines = Deadlines(self._loop)

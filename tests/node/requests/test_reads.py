@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.message import DecodeError, EncodeError
 
 from raftkv.errors import Compacted, Outcome, ResourceExhausted, Unavailable
-from raftkv.node.requests.reads import JOB_WEIGHT_MAX, ROUNDS_IN_FLIGHT_MAX, Read, Reads, deliver, run_jobs
+from raftkv.node.requests.reads import JOB_WEIGHT_MAX, ROUNDS_AT_ONCE, Read, Reads, deliver, run_jobs
 
 
 def read(result: Any = None) -> Read:
@@ -76,7 +76,7 @@ async def test_a_read_is_not_answered_by_a_state_behind_its_index() -> None:
 async def test_the_number_of_rounds_in_progress_is_limited() -> None:
     reads = Reads(first_context=100)
     contexts = []
-    for _ in range(ROUNDS_IN_FLIGHT_MAX):
+    for _ in range(ROUNDS_AT_ONCE):
         added(reads)
         contexts.append(reads.next_round())
     added(reads)
