@@ -4,21 +4,40 @@ from __future__ import annotations
 
 import statistics
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Final
 
-from benchmarks.harness.systems import running
+from benchmarks.harness.runner import option
+from benchmarks.harness.systems import COMMANDS, running
+from benchmarks.ordinary import zones
+from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
+from tests.rigs.scratch import scratch_directory
 
 COUNTED: Final = (sys.executable, "-m", "benchmarks.ordinary.counted_node", "serve")
 COLUMNS: Final = {"servers_us": "servers, µs", "requests": "requests", "entries": "log entries", "messages": "messages"}
 
 Figures = dict[str, float]
 
+round_trip_option = option("--round-trip-ms", type=FiniteRange(0, 200), default=0, help="Delay between the members.")
 
-def running_counted(system: str) -> AbstractContextManager[LocalCluster]:
-    return running(system, command=COUNTED if system == "raftkv" else None)
+
+@contextmanager
+def running_counted(system: str, round_trip_ms: float = 0) -> Iterator[LocalCluster]:
+    command = COUNTED if system == "raftkv" else COMMANDS[system]
+    if not round_trip_ms:
+        with running(system, command=command) as cluster:
+            yield cluster
+        return
+    with zones.listeners(3) as gates:
+        command = zones.advertising(gates, command)
+        with LocalCluster.temporary(command=command, proxy=False, parent=scratch_directory()) as cluster:
+            ports = [node.peer_port for node in cluster.state.nodes.values()]
+            with zones.relaying(dict(zip(gates, ports, strict=True)), round_trip_ms / 1000):
+                cluster.up()
+                yield cluster
+                cluster.kill(*cluster.names)  # Without links, the leader would wait long for a successor.
 
 
 def medians(runs: Sequence[Figures]) -> Figures:

@@ -159,19 +159,20 @@ def measure_rates(cluster: LocalCluster, rates: Sequence[int], seconds: float, k
 
 @benchmark("steady")
 @against_option
+@costs.round_trip_option
 @option("--rates", default="200,1000", callback=numbers, help="Requests per second.")
 @option("--seconds", type=FiniteRange(0.5), default=3, help="Duration of each run, in seconds.")
 @option("--repeats", type=click.IntRange(1), default=3, help="Number of runs, of which the median counts.")
-def main(systems: list[str], rates: list[int], seconds: float, repeats: int) -> Result:
+def main(systems: list[str], round_trip_ms: float, rates: list[int], seconds: float, repeats: int) -> Result:
     """Measure the latency and the cost of gets and compare-and-puts at a fixed rate, on three members.
 
     \b
     python -m benchmarks.ordinary.steady --against etcd
-    python -m benchmarks.ordinary.steady --rates 500 --repeats 1
+    python -m benchmarks.ordinary.steady --rates 500 --round-trip-ms 20 --repeats 1
     """  # noqa: D301 - click reads the \b
     runs: dict[tuple[int, str], list[Figures]] = defaultdict(list)
     for turn, system in turns(systems, repeats):
-        with costs.running_counted(system) as cluster:
+        with costs.running_counted(system, round_trip_ms) as cluster:
             for rate, figures in measure_rates(cluster, rates, seconds).items():
                 runs[rate, system].append(figures)
                 note(f"{turn + 1}/{repeats} {system} {rate}/s: " + " ".join(f"{n} {figures[n]:.2f}" for n in _COMPARED))
@@ -182,8 +183,12 @@ def main(systems: list[str], rates: list[int], seconds: float, repeats: int) -> 
             ours, theirs = rows[f"{rate}: raftkv"], rows[f"{rate}: etcd"]
             rows[f"{rate}: ratio"] = {name: ours[name] / theirs[name] for name in _COMPARED if theirs[name]}
     columns = _COMPARED | {"get_p99_ms": "get, p99", "write_p99_ms": "write, p99"} | costs.COLUMNS
-    load = f"3 members; medians of {repeats} runs of {seconds:g} s; latencies in ms; the last four columns are per call"
-    return Result({"load": load, "rows": rows}, [f"load: {load}", *costs.table("requests a second", columns, rows)])
+    load = f"3 members, {round_trip_ms:g} ms apart; "
+    load += f"medians of {repeats} runs of {seconds:g} s; latencies in ms; the last four columns are per call"
+    return Result(
+        {"load": load, "round_trip_ms": round_trip_ms, "rows": rows},
+        [f"load: {load}", *costs.table("requests a second", columns, rows)],
+    )
 
 
 if __name__ == "__main__":

@@ -32,6 +32,7 @@ _RATIOS: Final = {
     "p99 of these increments, to puts": ("p99_ms", "increment", "put"),
     "rate of cache.incr on one key, to separate keys": ("per_s", "cache-incr-shared", "cache-incr-own"),
     "rate of free locks, to puts": ("per_s", "lock", "put"),
+    "rate of puts with a follower first, to the leader first": ("per_s", "put (follower first)", "put"),
     "client's processor time for a get, to redis-py": ("client_us", "get", "get (Redis)"),
 }
 
@@ -60,10 +61,21 @@ def ratios(rows: dict[str, Figures]) -> dict[str, Figures]:
 @benchmark("workers")
 @option("--against", type=click.Choice(["redis"]), help="Also measure redis-py and Redis, alternately with raftkv.")
 @option("--call", "calls", multiple=True, type=click.Choice([*THREADS]), default=[*THREADS], help="Can be repeated.")
+@costs.round_trip_option
+@option("--follower-first", is_flag=True, help="Also measure each call with a follower as the first endpoint.")
 @option("--processes", default="8", callback=numbers, help="Numbers of worker processes.")
 @option("--seconds", type=FiniteRange(0.1), default=1.5, help="Duration of each run, in seconds.")
 @option("--repeats", type=click.IntRange(1), default=3, help="Number of runs, of which the median counts.")
-def main(against: str | None, calls: Sequence[str], processes: list[int], seconds: float, repeats: int) -> Result:
+def main(
+    against: str | None,
+    calls: Sequence[str],
+    *,
+    round_trip_ms: float,
+    follower_first: bool,
+    processes: list[int],
+    seconds: float,
+    repeats: int,
+) -> Result:
     """Measure gets, puts with a TTL, increments and free locks of blocking processes, on three members.
 
     \b
@@ -73,8 +85,12 @@ def main(against: str | None, calls: Sequence[str], processes: list[int], second
     runs: dict[tuple[int, str], list[Figures]] = defaultdict(list)
     with ExitStack() as stack:
         redis = (f"127.0.0.1:{stack.enter_context(redis_running('redis'))}",) if against else ()
-        cluster = stack.enter_context(costs.running_counted("raftkv"))
+        cluster = stack.enter_context(costs.running_counted("raftkv", round_trip_ms))
         works = {call: Work("raftkv", tuple(measure.endpoints_leader_first(cluster)), call) for call in calls}
+        if follower_first:
+            works |= {
+                f"{one.call} (follower first)": one._replace(endpoints=one.endpoints[::-1]) for one in works.values()
+            }
         works |= {f"{call} (Redis)": Work("redis", redis, call) for call in calls if redis and call in REDIS_CALLS}
         context = multiprocessing.get_context("forkserver")
         context.set_forkserver_preload(["benchmarks.ordinary.costs", "benchmarks.loads.load"])
@@ -84,7 +100,8 @@ def main(against: str | None, calls: Sequence[str], processes: list[int], second
                 figures = measure_work(cluster, workers[:count], works[name], seconds)
                 runs[count, name].append(figures)
                 note(f"{turn + 1}/{repeats} {count} x {name}: {figures['per_s']:,.0f}/s")
-    load = f"3 members; medians of {repeats} runs of {seconds:g} s; the last five columns are per call"
+    load = f"3 members, {round_trip_ms:g} ms apart; "
+    load += f"medians of {repeats} runs of {seconds:g} s; the last five columns are per call"
     found, lines = {}, [f"load: {load}"]
     for count in processes:
         rows = {name: costs.medians(runs[count, name]) for name in works}
