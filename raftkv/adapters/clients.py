@@ -14,7 +14,7 @@ from raftkv.errors import ConfigError, NotFound
 
 T = TypeVar("T")
 
-CONNECT_OPTIONS: Final = ("endpoints", "timeout", "ca_cert", "cert", "key", "user", "password")
+CONNECT_OPTIONS: Final = ("endpoints", "timeout", "ca_cert", "cert", "key", "user", "password", "prefer_leader")
 
 _clients: dict[str, Client] = {}
 """Clients by their arguments. Django creates a backend for each thread or request, and all of them share one client."""

@@ -72,9 +72,10 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         tls: ClientTls | None = None,
         login: Login | None = None,
         channels: GrpcioChannels | None = None,
+        prefer_leader: bool = False,
     ) -> None:
         self.endpoints = endpoints
-        self.sender: AsyncSender = AsyncSender(Access(endpoints, tls, login, channels), timeout, limits)
+        self.sender: AsyncSender = AsyncSender(Access(endpoints, tls, login, channels, prefer_leader), timeout, limits)
 
     async def put(
         self,
@@ -842,7 +843,13 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
 def _again(access: Access, timeout: float, limits: Limits) -> AsyncClient:
     return AsyncClient(
-        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+        access.endpoints,
+        timeout=timeout,
+        limits=limits,
+        tls=access.tls,
+        login=access.login,
+        channels=access.channels,
+        prefer_leader=access.prefer_leader,
     )
 
 

@@ -33,6 +33,7 @@ def connect(
     user: str | None = None,
     password: str | None = None,
     channels: Channels | None = None,
+    prefer_leader: bool = True,
 ) -> Client:
     """Create a client of a cluster. The client connects when it is first used.
 
@@ -48,7 +49,7 @@ def connect(
 
     Args:
         endpoints: "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT"; several as a list or separated by commas. The
-            client uses the first endpoint that answers, until this endpoint fails. By default, the endpoints come from
+            client begins with the first endpoint that answers. By default, the endpoints come from
             the environment variable RAFTKV_ENDPOINTS, or 127.0.0.1:2379 is used. If `endpoints` is not given, the
             variables RAFTKV_CACERT, RAFTKV_CERT, RAFTKV_KEY, RAFTKV_USER and RAFTKV_PASSWORD replace other missing
             arguments.
@@ -65,6 +66,8 @@ def connect(
             credentials. Pass one channel, or one per member as a list or as a dict by name. The names take the place of
             endpoints; those of a list are "channel 1", "channel 2" and so on. The caller closes the channels, after the
             client. Such a client works only in the process that created it.
+        prefer_leader: after some dozen writes, move to the leader of a raftkv cluster, if it is among the endpoints and
+            no farther away. With False, the client keeps each endpoint until it fails, in the order of the list.
 
     Raises:
         ConfigError: an endpoint, the timeout, a certificate, a key or a channel is invalid; a user is given without a
@@ -72,7 +75,13 @@ def connect(
     """
     access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=False)
     return Client(
-        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+        access.endpoints,
+        timeout=timeout,
+        limits=limits,
+        tls=access.tls,
+        login=access.login,
+        channels=access.channels,
+        prefer_leader=_checked_preference(prefer_leader),
     )
 
 
@@ -87,6 +96,7 @@ def connect_async(
     user: str | None = None,
     password: str | None = None,
     channels: Channels | None = None,
+    prefer_leader: bool = True,
 ) -> AsyncClient:
     """Create a client for asyncio. Arguments and errors are those of `raftkv.connect`; `channels` can also be
     channels of `grpc.aio`.
@@ -96,8 +106,20 @@ def connect_async(
     """
     access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=True)
     return AsyncClient(
-        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+        access.endpoints,
+        timeout=timeout,
+        limits=limits,
+        tls=access.tls,
+        login=access.login,
+        channels=access.channels,
+        prefer_leader=_checked_preference(prefer_leader),
     )
+
+
+def _checked_preference(prefer_leader: object) -> bool:
+    if not isinstance(prefer_leader, bool):
+        raise ConfigError(f"prefer_leader is {prefer_leader!r}; allowed: True or False")
+    return prefer_leader
 
 
 def _access(

@@ -105,9 +105,10 @@ class Client(Closing):
         tls: ClientTls | None = None,
         login: Login | None = None,
         channels: GrpcioChannels | None = None,
+        prefer_leader: bool = False,
     ) -> None:
         self.endpoints = endpoints
-        self.sender = BlockingSender(Access(endpoints, tls, login, channels), timeout, limits)
+        self.sender = BlockingSender(Access(endpoints, tls, login, channels, prefer_leader), timeout, limits)
         self._closed = False
 
     put = blocking(AsyncClient.put)
@@ -316,5 +317,11 @@ class Client(Closing):
 
 def _again(access: Access, timeout: float, limits: Limits) -> Client:
     return Client(
-        access.endpoints, timeout=timeout, limits=limits, tls=access.tls, login=access.login, channels=access.channels
+        access.endpoints,
+        timeout=timeout,
+        limits=limits,
+        tls=access.tls,
+        login=access.login,
+        channels=access.channels,
+        prefer_leader=access.prefer_leader,
     )

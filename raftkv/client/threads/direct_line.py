@@ -180,6 +180,7 @@ class DirectLine:
                 connection.silence.answered(self._used_at, time.monotonic())
                 if session is not None:
                     session.used()
+                    connection.write_count += 1
                 return getattr(only, operation.kind.name)
         else:
             self.abort()

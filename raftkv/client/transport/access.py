@@ -28,6 +28,7 @@ class Access:
     tls: ClientTls | None = None
     login: Login | None = None
     channels: GrpcioChannels | None = None
+    prefer_leader: bool = False
 
     async def dial(self, address: str) -> GrpcChannel:
         """Connect to an endpoint. The caller sets the time limit.

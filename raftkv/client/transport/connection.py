@@ -52,6 +52,7 @@ class Connection:
         cluster_version: as the last response to a batch has reported it; 0: unknown.
         batches_in_flight: number of batches without an answer.
         unary_calls_in_flight: number of calls without a response.
+        write_count: number of answered batches with writes since the last search for the leader.
         retired: whether the connection accepts no new calls and is closed after the last response.
     """
 
@@ -65,6 +66,7 @@ class Connection:
         self.cluster_version = 0
         self.batches_in_flight = 0
         self.unary_calls_in_flight = 0
+        self.write_count = 0
         self.retired = False
         self._access = access
         self._channels: list[GrpcChannel] = []

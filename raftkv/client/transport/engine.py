@@ -25,10 +25,11 @@ from typing import Any, Final, TypeVar
 
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.limits import Limits
-from raftkv.client.operation import OPEN_SESSION, Operation, batch_request
+from raftkv.client.operation import MEMBERS, OPEN_SESSION, Operation, batch_request
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
+from raftkv.client.transport.leader_search import LeaderSearch
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.pool import Pool, ask_one
@@ -46,7 +47,7 @@ from raftkv.errors import (
     Unreachable,
     Unserved,
 )
-from raftkv.pb import store_pb2
+from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.version import COMPOUND_COMMANDS
 
 T = TypeVar("T")
@@ -63,6 +64,9 @@ _FIRST_S: Final = 1.0
 """Maximum time for which other operations wait for the response to `ask_first`."""
 LAST_S: Final = 0.5
 """Maximum time for which `close` waits for the responses to the final operations."""
+MOVE_S: Final = 0.25
+"""Maximum time for which new operations wait for a move to the leader. After it, the client stays."""
+_LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToString()
 _SESSION_OPEN_S: Final = 5.0
 """Time limit of an attempt to open a session. If an attempt fails, the client makes another attempt."""
 
@@ -74,6 +78,9 @@ class Engine:
         self._limits = limits
         self._loop = asyncio.get_running_loop()
         self._pool = Pool(access, limits)
+        self._search = LeaderSearch(self._pool, is_wanted=access.prefer_leader)
+        self._moving: asyncio.Timeout | None = None
+        """The time limit of a move to the leader, during which nothing is sent."""
         self._queue = OperationQueue(operations_max=limits.queue_operations_max, bytes_max=limits.queue_bytes_max)
         self._watch_pool: WatchPool | None = None
         self._session: Session | None = None
@@ -111,6 +118,8 @@ class Engine:
         """The current connection, if it takes batches and no operation is in progress. Can be read on any thread."""
         current = self._pool.current
         if current is None or self._in_flight or self._queue or self._closed:
+            return None
+        if self._moving or self._search.is_due(current):  # `_flush` begins the search.
             return None
         return current if current.batches and current.is_ready and current.token is not None else None
 
@@ -174,6 +183,8 @@ class Engine:
             operation.fail(closed_error())
             return
         self._queue.append(operation)
+        if self._moving:
+            _hurry(self._moving, operation)
         if operation.deadline < self._timer_at:
             self._arm(operation.deadline)
         if not self._flush_due:
@@ -264,7 +275,7 @@ class Engine:
         """Send operations from the queue, as long as the number of calls in flight is below its limit."""
         self._flush_due = False
         limits, queue, pool = self._limits, self._queue, self._pool
-        while not self._closed:
+        while not (self._closed or self._moving):
             head = queue.first()
             if head is None:
                 break
@@ -272,6 +283,9 @@ class Engine:
             if connection is None or not connection.is_ready:
                 self._reconnect(connection)
                 break
+            if self._search.is_due(connection):
+                self._search.begin(connection)
+                self.spawn(self._search.run(connection, self._move))
             if connection.batches is False and ((head.in_doubt and not head.kind.is_idempotent) or not head.kind.path):
                 queue.pop().fail(
                     Unavailable(f"{connection.address} does not support sessions", outcome=head.outcome_unsent)
@@ -300,6 +314,22 @@ class Engine:
                 connection.batches_in_flight += 1
                 self._start(InFlightCall(connection, operations, batched=True))
         queue.let_in()
+
+    async def _move(self, current: Connection, leader: Connection) -> None:
+        """Change the connection between calls, so that none overtakes an earlier one, or is repeated."""
+        try:
+            async with asyncio.timeout(MOVE_S) as self._moving:
+                for operation in self._queue:
+                    _hurry(self._moving, operation)
+                while current.batches_in_flight or current.unary_calls_in_flight:  # noqa: ASYNC110 - rare
+                    await asyncio.sleep(_TIMER_GRAIN_S)
+                # The leader might apply entries later than a follower, and serializable reads should not go back.
+                await leader.call_unary(MEMBERS, _LINEARIZABLE, MOVE_S)
+            if self._pool.current is current:
+                self._pool.move_to(leader)
+        finally:
+            self._moving = None
+            self._flush_soon()
 
     def _session_for(self, connection: Connection) -> Session | None:
         """Return the session for new writes; None if there is none yet, it is full, or the server has no sessions."""
@@ -422,6 +452,7 @@ class Engine:
         session = next((operation.session for operation in operations if operation.session is not None), None)
         if session is not None:
             session.used()
+            call.connection.write_count += 1
         again: list[Operation[Any]] = []
         too_large: list[Operation[Any]] = []
         is_lost = False
@@ -611,6 +642,13 @@ class Engine:
                     operation.in_doubt |= not operation.kind.reads
                 call.moved = True
                 self._queue.put_back(moving)
+
+
+def _hurry(move: asyncio.Timeout, operation: Operation[Any]) -> None:
+    """Let a move take at most a quarter of the time that a waiting operation has left."""
+    at = asyncio.get_running_loop().time() + (operation.deadline - time.monotonic()) / 4
+    if not move.expired() and at < (move.when() or NEVER):
+        move.reschedule(at)
 
 
 def unanswered_error(operation: Operation[Any]) -> Cancelled:

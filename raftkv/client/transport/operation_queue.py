@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from raftkv.client.operation import Operation
@@ -36,6 +36,9 @@ class OperationQueue:
 
     def __len__(self) -> int:
         return len(self._operations)
+
+    def __iter__(self) -> Iterator[Operation[Any]]:
+        return iter(self._operations)
 
     @property
     def must_wait(self) -> bool:

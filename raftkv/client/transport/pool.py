@@ -1,4 +1,4 @@
-"""Chooses the endpoint. The client keeps one until it fails, and then switches to the next.
+"""Chooses the endpoint. The client keeps one until it fails, or until `leader_search.py` finds a better one.
 
     current ──lost / stalled / rejects──► retired ──its last call ends──► closed
        ▲
@@ -68,6 +68,13 @@ class Pool:
             self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
         connection.retired = True
         self.landed(connection)
+
+    def move_to(self, leader: Connection) -> None:
+        """Replace the current connection, which has not failed."""
+        former, self.current = self.current, leader
+        log.info("moved to the leader at %s", leader.address)
+        if former is not None:
+            self.drop(former)
 
     def landed(self, connection: Connection) -> None:
         """Close a connection if it is retired and has no calls in flight."""

@@ -1,0 +1,98 @@
+"""Finds the leader among a client's endpoints, because a write through a follower takes a second round trip.
+
+    enough writes ─► status of the current member ─► status of the others ─► compare distances ─► `Engine` moves
+
+Only writes in batches count. Reads gain little at the leader, and stay spread over the members. The search runs beside
+the calls, and its failures reach no caller.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+from raftkv.client.operation import STATUS
+from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.outcomes import CallFailed
+from raftkv.client.transport.pool import Pool
+
+WRITES_BEFORE: Final = 32
+"""Batches with writes before each search, so that a client with few writes opens no further connections."""
+PAUSE_S: Final = 2.0
+PAUSE_MAX_S: Final = 300.0
+"""The pause doubles with each search among the other endpoints, and halves whenever the client is still at the leader.
+A leader that is distant, unreliable or often replaced is therefore tried less and less often.
+"""
+STEP_S: Final = 1.0
+"""Time limit for each connection and request."""
+SAMPLES: Final = 8
+NEAR_RATIO: Final = 1.1
+NEAR_S: Final = 0.0005
+"""Two members are equally near if their fastest responses differ by less than this ratio plus this time."""
+
+
+class LeaderSearch:
+    """The searches of one client."""
+
+    def __init__(self, pool: Pool, *, is_wanted: bool) -> None:
+        self._pool = pool
+        self._pause_s = PAUSE_S
+        self._next_at = 0.0 if is_wanted and len(pool.addresses) > 1 else math.inf
+
+    def is_due(self, current: Connection) -> bool:
+        """Can be called on any thread."""
+        return current.write_count >= WRITES_BEFORE and time.monotonic() >= self._next_at
+
+    def begin(self, current: Connection) -> None:
+        """Allow no further search until `run` has ended."""
+        current.write_count, self._next_at = 0, math.inf
+
+    async def run(self, current: Connection, move: Callable[[Connection, Connection], Awaitable[None]]) -> None:
+        """Call `move` with the current connection and one to the leader, if that is another endpoint and as near."""
+        others: list[Connection] = []
+        try:
+            with suppress(CallFailed, TimeoutError):
+                status = await current.call_unary(STATUS, b"", STEP_S)
+                if status.leader in (0, status.header.member_id):
+                    self._pause_s = max(self._pause_s / 2, PAUSE_S)
+                    return
+                self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+                for address in self._pool.addresses:
+                    if address == current.address:
+                        continue
+                    others.append(other := self._pool.open(address))
+                    if await _leads(other, status.header.cluster_id) and await _is_as_near(other, current):
+                        await move(current, other)
+                        return
+        finally:
+            self._next_at = time.monotonic() + self._pause_s
+            for other in others:
+                if other is not self._pool.current:
+                    self._pool.drop(other)
+
+
+async def _leads(connection: Connection, cluster_id: int) -> bool:
+    """Connect, and return whether the server is the cluster's leader and accepts batches, which a proxy might not."""
+    with suppress(CallFailed, TimeoutError):
+        async with asyncio.timeout(STEP_S):
+            is_connected = await connection.connect()
+        if is_connected:
+            status = await connection.call_unary(STATUS, b"", STEP_S)
+            if (status.header.cluster_id, status.header.member_id) == (cluster_id, status.leader):
+                response = await connection.call_batch(b"", STEP_S)
+                connection.batches, connection.cluster_version = True, response.cluster_version
+                return True
+    return False
+
+
+async def _is_as_near(leader: Connection, current: Connection) -> bool:
+    fastest_s = {leader: math.inf, current: math.inf}
+    for connection in [leader, current] * SAMPLES:
+        began = time.monotonic()
+        await connection.call_unary(STATUS, b"", STEP_S)
+        fastest_s[connection] = min(fastest_s[connection], time.monotonic() - began)
+    return fastest_s[leader] <= NEAR_RATIO * fastest_s[current] + NEAR_S
