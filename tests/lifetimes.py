@@ -10,11 +10,14 @@ import math
 from collections.abc import Container
 from dataclasses import dataclass
 
-LATE_S = 1.0
+LATE_S = 1.5
+"""A quiet leader applies a follower's grant after up to 0.5 s, each deadline has a margin of 0.5 s, and the next advance
+follows within 0.25 s. The rest is for commits.
+"""
 LOOK_EVERY_S = 0.25
 OUTAGE_S = 0.6
 """There was an outage if two successful looks span more time than this, or have different terms."""
-UNWRITTEN_S = 0.5
+UNWRITTEN_S = 0.6
 """The time before an outage that might not be in the log."""
 
 

@@ -5,7 +5,7 @@
     create("seen/4711", …, ttl=3590) ┘
 
 A hundred thousand keys therefore need only a few hundred leases, and keys that expire at the same time are deleted in
-small steps. A key expires up to 1 % early, and at most a second late. Unlike other leases, these also count the
+small steps. A key expires up to 1 % early, and at most 1.5 s late. Unlike other leases, these also count the
 time in which the store is stopped (`raftkv.state.lease`).
 """
 

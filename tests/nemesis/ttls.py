@@ -19,7 +19,7 @@ from tests.lifetimes import LATE_S, LOOK_EVERY_S, Lifetimes
 
 TTLS_S = (2, 2, 3, 4, 5, 6, 8)
 CALL_S = 1.0
-BUSY_HOST_S = 1.5
+BUSY_HOST_S = 1.0
 """Further time for commits that are slow, but too quick for an outage."""
 
 

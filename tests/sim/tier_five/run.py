@@ -61,7 +61,7 @@ class Run(tier_four.Run):
         more = rng.choices((*outages, self.new_clocks), k=2 * is_long)
         for fault in (rng.choice(outages), *more, rng.choice(elections)):
             await self._strike(fault.__name__, fault)
-        await self._serve(3 * LATE_S if is_long else 2 * LOOK_EVERY_S)
+        await self._serve(2 * LATE_S if is_long else 2 * LOOK_EVERY_S)
 
     # Faults
 
