@@ -23,7 +23,7 @@ from raftkv.client.pages import Pages
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules, Duration
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash
 from raftkv.client.scheduling.job_queue import AsyncJobQueue
-from raftkv.client.scheduling.leading import leading_async
+from raftkv.client.scheduling.leading import AsyncLeading
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, SlotQueue, checked_slots
 from raftkv.client.sending import AsyncSender, SendingClient
@@ -682,7 +682,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             DeadlineExceeded: this process was not elected in time.
             LeaseLost: the leadership was lost.
         """
-        return leading_async(self.election(name, ttl=ttl), value, timeout)
+        return AsyncLeading(self.election(name, ttl=ttl), value, timeout)
 
     def every(
         self,

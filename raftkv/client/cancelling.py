@@ -1,8 +1,9 @@
-"""Distinguishes the cancellation of the running task from the cancellation of something that it awaits."""
+"""Helpers for tasks whose callers can be cancelled."""
 
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 
 def is_cancelled() -> bool:
@@ -14,3 +15,9 @@ def is_cancelled() -> bool:
     except RuntimeError:
         return False
     return task is None or task.cancelling() > 0
+
+
+def take_error(task: asyncio.Future[Any]) -> None:
+    """Mark the exception of a task as retrieved, so that asyncio does not log it."""
+    if not task.cancelled():
+        task.exception()

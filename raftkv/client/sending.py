@@ -21,6 +21,7 @@ from weakref import WeakValueDictionary
 
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
+from raftkv.client.cancelling import take_error as take_error
 from raftkv.client.coordination.local_turn import Caller, Contention, this_task
 from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
 from raftkv.client.counters import Change, Counters, Place, adding, increment_of
@@ -326,9 +327,3 @@ class _BlockingResult(Generic[T]):
 
 def _left_s(end: float) -> float:
     return max(0.001, end - time.monotonic())
-
-
-def take_error(task: asyncio.Future[Any]) -> None:
-    """Mark the exception of a task as retrieved, so that asyncio does not log it."""
-    if not task.cancelled():
-        task.exception()

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Generator
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
+from raftkv.client.cancelling import take_error
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.lease_validity import LeaseValidity, LossEvent, now
 from raftkv.client.coordination.local_turn import LocalTurn
@@ -192,6 +193,7 @@ class AsyncLease:
         lease_id = new_lease_id()
         sent_at = now()
         granting = asyncio.ensure_future(grant(self._home, lease_id, self._ttl, self._timeout))
+        granting.add_done_callback(take_error)
         try:
             ttl = await asyncio.shield(granting)
         except asyncio.CancelledError:

@@ -21,6 +21,7 @@ from types import TracebackType
 from typing import Any, ClassVar, Final
 
 from raftkv.client.calls import Key
+from raftkv.client.cancelling import take_error
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, with_reported_errors
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
@@ -304,6 +305,7 @@ class AsyncQueueMember:
         has_entered = False
         while first is None:  # Enter the queue again if another client has deleted the key.
             self._entering = asyncio.ensure_future(self._queue.enter(lease, value))
+            self._entering.add_done_callback(take_error)
             try:
                 entered = asyncio.shield(self._entering)
                 place, current = await (entered if lease.is_presumed else lease.while_ours(entered))

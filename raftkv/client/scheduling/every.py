@@ -52,7 +52,7 @@ from raftkv.client.scheduling.attempts import (
     retried_through_outage,
     retried_while_busy,
 )
-from raftkv.client.scheduling.leading import cancelled_when_lost, this_process
+from raftkv.client.scheduling.leading import CancelledWhenLost, this_process
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, periods_of, time_text
 from raftkv.client.scheduling.running import (
     JobThreads,
@@ -503,7 +503,7 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = AsyncRun(self, term, run, revision)
         limit = asyncio.timeout(self._time_limit_s)
-        async with cancelled_when_lost(term.hold):
+        async with CancelledWhenLost(term.hold):
             try:
                 async with limit:
                     result = await settled(self._call_on_loop(taken))

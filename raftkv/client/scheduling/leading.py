@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Iterator
+from contextlib import AsyncContextDecorator, AsyncExitStack, contextmanager
+from typing import Any
 
 from raftkv.client.calls import Value
 from raftkv.client.coordination.electing import AsyncElection, Election
@@ -44,38 +45,52 @@ def leading(election: Election, value: Value | None, timeout: float | None) -> I
         yield election
 
 
-@asynccontextmanager
-async def leading_async(
-    election: AsyncElection, value: Value | None, timeout: float | None
-) -> AsyncIterator[AsyncElection]:
-    """Run a block as the leader, and cancel it when the leadership is lost; see `AsyncClient.leading`."""
-    async with election:
-        await _elected(election, value, timeout)
-        async with cancelled_when_lost(election.hold):
-            yield election
+class AsyncLeading(AsyncContextDecorator):
+    """Runs a block as the leader, and cancels it when the leadership is lost; see `AsyncClient.leading`.
 
-
-@asynccontextmanager
-async def cancelled_when_lost(hold: Ownership) -> AsyncIterator[None]:
-    """Cancel the block of code when a lock or the leadership is lost.
-
-    Raises:
-        LeaseLost: the lock or the leadership was lost, so the block was cancelled.
+    It is not a generator, because asyncio would close that one and an abandoned generator around it at the same time.
     """
-    scope = asyncio.timeout(None)
 
-    def cancel() -> None:
-        if not scope.expired():
-            scope.reschedule(0)
+    def __init__(self, election: AsyncElection, value: Value | None, timeout: float | None) -> None:
+        self._election = election
+        self._value = value
+        self._timeout = timeout
 
-    try:
-        async with scope:
-            hold.listen(cancel)
-            try:
-                yield
-            finally:
-                hold.ignore(cancel)
-    except TimeoutError:
-        if scope.expired():
-            hold.require()
-        raise
+    def _recreate_cm(self) -> AsyncLeading:
+        """Give each call of a decorated function its own block."""
+        return AsyncLeading(self._election, self._value, self._timeout)
+
+    async def __aenter__(self) -> AsyncElection:
+        async with AsyncExitStack() as stack:
+            election = await stack.enter_async_context(self._election)
+            await _elected(election, self._value, self._timeout)
+            await stack.enter_async_context(CancelledWhenLost(election.hold))
+            self._stack = stack.pop_all()
+        return election
+
+    async def __aexit__(self, *exception: Any) -> None:
+        await self._stack.__aexit__(*exception)
+
+
+class CancelledWhenLost:
+    """Cancels its block when a lock or the leadership is lost, and then raises LeaseLost."""
+
+    def __init__(self, hold: Ownership) -> None:
+        self._hold = hold
+        self._scope = asyncio.timeout(None)
+
+    def _cancel(self) -> None:
+        if not self._scope.expired():
+            self._scope.reschedule(0)
+
+    async def __aenter__(self) -> None:
+        await self._scope.__aenter__()
+        self._hold.listen(self._cancel)
+
+    async def __aexit__(self, *exception: Any) -> None:
+        self._hold.ignore(self._cancel)
+        try:
+            await self._scope.__aexit__(*exception)
+        except TimeoutError:
+            self._hold.require()
+            raise
