@@ -2,7 +2,7 @@
 
 import asyncio
 import itertools
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import suppress
 
 import pytest
 
@@ -12,6 +12,7 @@ from raftkv import Limits
 from raftkv.client.threads import direct_line
 from raftkv.client.transport.silence import SLOW_MEMORY_S, Silence
 from raftkv.errors import TIMED_OUT, Code
+from tests.client.balancer import one_address
 from tests.client.fakes import failure
 from tests.client.test_direct_line import warm
 from tests.support import WAIT_S, eventually
@@ -54,30 +55,6 @@ def test_short_timeouts_reconnect_less_often_once_all_endpoints_were_silent():
 
 def test_a_large_request_gets_time_to_reach_a_single_endpoint():
     assert [wait_s(Silence(0.5, count), 1, size=10**6) for count in (1, 3)] == [10.5, 0.5]
-
-
-@asynccontextmanager
-async def one_address(choose):
-    """Yield the address of a load balancer that leads each connection to `choose()`."""
-    tasks = []
-
-    async def carry(reader, writer):
-        with closing(writer), suppress(OSError):
-            while data := await reader.read(65536):
-                writer.write(data)
-
-    async def serve(reader, writer):
-        with closing(writer):
-            far_reader, far_writer = await asyncio.open_connection(*choose().split(":"))
-            with closing(far_writer):
-                await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
-
-    server = await asyncio.start_server(lambda *ends: tasks.append(asyncio.create_task(serve(*ends))), "127.0.0.1", 0)
-    with closing(server):
-        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    for task in tasks:
-        task.cancel()
-    await asyncio.wait(tasks)
 
 
 @pytest.mark.long
