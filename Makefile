@@ -69,7 +69,7 @@ BENCH ?= throughput $(if $(shell command -v etcd),--against etcd)
 bench: $(STAMP) ## Measure puts per second of 1,000 callers, also on etcd if it is installed; BENCH="growth --keys 10000,100000" runs another benchmark
 	$(BIN)/python -m benchmarks.$(BENCH) $(ARGS)
 
-figures: compiled ## Measure the figures of the manual and write them into it, in 25 minutes (needs root, etcd); ARGS=--help
+figures: compiled ## Measure the figures of the manual and write them into it, within an hour (needs root, etcd); ARGS=--help
 	@$(BIN)/python -m benchmarks.figures $(ARGS)
 
 nemesis: $(STAMP) ## Break three real nodes at random and check the histories of clients: ROUNDS=20 SEED=1

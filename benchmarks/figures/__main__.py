@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
+import json
 import signal
 import time
 from collections.abc import Sequence
@@ -10,39 +10,36 @@ from pathlib import Path
 
 import click
 
-from benchmarks.failover import minority
 from benchmarks.figures import pages
-from benchmarks.figures.parts import PARTS, STOP_S, run
+from benchmarks.figures.parts import PARTS, REPEATS, STOP_S, NoResult, check_host, run
 from benchmarks.harness.runner import RESULTS, option, setting_of
 from benchmarks.harness.systems import note
 from raftkv.cli.options import FiniteRange
 
 ROOT = Path(__file__).parents[2]
-_PROGRAMS = {"workers": "redis-server", "throughput": "h2load", "calls": "h2load", "other-outages": "strace"}
 
 
-def check_host(names: Sequence[str]) -> None:
-    """Refuse at once what would fail later, or would leave out rows."""
-    missing = {program for name, program in _PROGRAMS.items() if name in names and not shutil.which(program)}
-    if "lasting" in names:
-        missing.update(filter(None, map(minority.lacks, minority.NAMES)))
-    if missing:
-        raise click.ClickException(f"these parts need {', '.join(sorted(missing))}: see benchmarks/README.md")
-
-
-def measure(names: Sequence[str], results: Path, limit_s: float, *, is_quick: bool) -> dict[str, str]:
-    """Run the parts one after the other, and return the reason for each that has failed."""
+def measure(names: Sequence[str], results: Path, limit_s: float, repeats: int, *, is_quick: bool) -> dict[str, str]:
+    """Run the parts one after the other, and save their runs. Returns the reason for each part that has failed."""
     began, failures = time.monotonic(), {}
     check_host(names)
     setting = setting_of(["raftkv", "etcd"])
     for number, name in enumerate(names):
-        command, used_s = PARTS[name].command(is_quick=is_quick), time.monotonic() - began
-        ahead = "" if is_quick else f", about {sum(PARTS[later].seconds for later in names[number:])} s to go"
-        note(f"=== {number + 1}/{len(names)} {name}, after {used_s:.0f} s{ahead}: python -m {command}")
-        allowed_s = min(1.5 * PARTS[name].seconds + 60, limit_s - used_s - STOP_S)
-        if failure := run(command, results / f"{name}.json", setting, allowed_s):
-            failures[name] = failure
-            note(f"=== {name} has failed: {failure}")
+        part, path, runs = PARTS[name], results / f"{name}.json", []
+        for repeat in range(repeats):
+            command, used_s = part.command(is_quick=is_quick), time.monotonic() - began
+            left_s = repeats * sum(PARTS[later].seconds for later in names[number:]) - repeat * part.seconds
+            ahead = "" if is_quick else f", about {left_s} s to go"
+            note(f"=== {name} {repeat + 1}/{repeats}, after {used_s:.0f} s{ahead}: python -m {command}")
+            try:
+                runs.append(setting | run(command, min(2 * part.seconds + 60, limit_s - used_s - STOP_S)))
+            except NoResult as error:
+                failures[name] = str(error)
+                note(f"=== {name} has failed: {error}")
+                continue
+            path.write_text(json.dumps(runs, indent=1) + "\n")
+            if runs[-1]["status"]:
+                failures[name] = f"exit status {runs[-1]['status']}, see {path}"
     note(f"=== measured for {time.monotonic() - began:.0f} s; the results are in {results}")
     return failures
 
@@ -51,8 +48,9 @@ def measure(names: Sequence[str], results: Path, limit_s: float, *, is_quick: bo
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)), metavar="[PART]...")
 @option("--quick", "is_quick", is_flag=True, help="Try tiny sizes, and write copies of the pages beside the results.")
 @option("--render", "only_renders", is_flag=True, help="Measure nothing, and write the pages from the saved results.")
-@option("--minutes", type=FiniteRange(1), default=30, help="Time limit. Parts that do not fit into it fail.")
-def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float) -> None:
+@option("--minutes", type=FiniteRange(1), default=60, help="Time limit. Parts that do not fit into it fail.")
+@option("--repeats", type=click.IntRange(1), help=f"Runs of each part.  [default: {REPEATS}, or 1 with --quick]")
+def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float, repeats: int | None) -> None:
     """Measure all figures of the manual, or only some parts, and write them into README.md and docs/.
 
     The host should be quiet. After a failed part, the others still run, and the exit status is 1.
@@ -63,7 +61,8 @@ def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: floa
         signal.signal(number, signal.default_int_handler)
     results = RESULTS / ("figures-quick" if is_quick else "figures")
     results.mkdir(parents=True, exist_ok=True)
-    failures = {} if only_renders else measure(names or list(PARTS), results, 60 * minutes, is_quick=is_quick)
+    repeats = repeats or (1 if is_quick else REPEATS)
+    failures = {} if only_renders else measure(names or list(PARTS), results, 60 * minutes, repeats, is_quick=is_quick)
     if saved := pages.saved_results(results):
         for page in pages.write(saved, ROOT, results if is_quick else ROOT):
             note(f"wrote {page}")

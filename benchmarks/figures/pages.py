@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,8 +23,8 @@ class Block:
     """The text between two markers.
 
     Attributes:
-        rows: makes the table, beginning with its heading, from the results of those `parts` that have one.
-        draw: writes a chart of the same results, and returns its description.
+        rows: makes the table, beginning with its heading, from one run of one of the `parts`.
+        draw: writes a chart of all runs, and returns its description.
     """
 
     parts: tuple[str, ...]
@@ -34,10 +34,11 @@ class Block:
 
 
 BLOCKS: Final = {
-    "summary": Block(("outages", "lasting", "steady", "sustained"), tables.summary, shows_commands=False),
-    "outages": Block(("outages", "other-outages", "loaded-outages"), tables.outages, tables.draw_outages),
+    "summary": Block(("outages", "hiccups", "zones", "steady", "sustained"), tables.summary, shows_commands=False),
+    "outages": Block(("outages",), tables.outages, tables.draw_outages),
+    "hiccups": Block(("hiccups",), tables.hiccups),
     "lasting": Block(("lasting",), tables.lasting),
-    "far-voter": Block(("lasting",), tables.far_voter, shows_commands=False),
+    "zones": Block(("zones",), tables.steady),
     "steady": Block(("steady",), tables.steady),
     "workers": Block(("workers",), tables.workers),
     "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),
@@ -51,7 +52,9 @@ BLOCKS: Final = {
 
 
 def saved_results(directory: Path) -> Json:
-    return {name: json.loads(path.read_text()) for name in PARTS if (path := directory / f"{name}.json").exists()}
+    """Return the runs of each part. Release 0.5 saved single objects of other sizes, which are left out."""
+    saved = {name: json.loads(path.read_text()) for name in PARTS if (path := directory / f"{name}.json").exists()}
+    return {name: runs for name, runs in saved.items() if isinstance(runs, list)}
 
 
 def write(results: Json, source: Path, target: Path) -> list[Path]:
@@ -71,23 +74,24 @@ def write(results: Json, source: Path, target: Path) -> list[Path]:
 
 def _paragraphs(name: str, results: Json, charts: Path) -> Iterator[str]:
     block = BLOCKS[name]
-    heading, *rows = block.rows(results)
-    first, *others = (f"| {' | '.join(map(tables.cell, row))} |" for row in (heading, *rows))
+    heading, *rows = tables.merged(block.rows({part: run}) for part, runs in results.items() for run in runs)
+    first, *others = (f"| {' | '.join(row)} |" for row in (heading, *rows))
     yield "\n".join([first, "|---|" + "---:|" * (len(heading) - 1), *others])
     if block.draw is not None:
         yield f"![{block.draw(results, charts / f'{name}.svg')}]({name}.svg)"
     notes = list(dict.fromkeys(map(_setting, results.values())))
     notes += [f"The part `{part}` was not measured." for part in block.parts if part not in results]
-    notes += [f"The part `{part}` failed a check." for part, result in results.items() if result["status"]]
+    notes += [f"The part `{part}` failed a check." for part, runs in results.items() if any(r["status"] for r in runs)]
     yield f"<sub>{' '.join(notes)}</sub>"
     if block.shows_commands:
-        commands = (textwrap.wrap(result["command"], 110, break_on_hyphens=False) for result in results.values())
+        commands = (textwrap.wrap(runs[0]["command"], 110, break_on_hyphens=False) for runs in results.values())
         yield "\n".join(["```sh", *(" \\\n    ".join(lines) for lines in commands), "```"])
 
 
-def _setting(result: Json) -> str:
+def _setting(runs: Sequence[Json]) -> str:
+    result, count = runs[0], "One run" if len(runs) == 1 else f"Median (least-most) of {len(runs)} runs"
     host, versions = result["machine"], result["versions"]
     build = re.sub(r"\.post\d+\+g", " at ", versions["raftkv"])
-    etcd = f", etcd {versions['etcd']}" if "--against=etcd" in result["command"] else ""
+    etcd = f", etcd {versions['etcd']}" if "=etcd" in result["command"] else ""
     processor = re.sub(r"\((R|TM)\)| Processor| CPU| @", "", host["cpu"])
-    return f"raftkv {build}{etcd}, Python {host['python']}; {host['cores']} cores, {processor}."
+    return f"{count}: raftkv {build}{etcd}, Python {host['python']}; {host['cores']} cores, {processor}."

@@ -4,22 +4,29 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import time
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Final
 
+import click
+
+from benchmarks.failover import minority
+from benchmarks.hiccups import rows as hiccups
+
+REPEATS: Final = 5
 STOP_S: Final = 15.0
 """Time for an interrupted benchmark to stop its nodes, and to unmount their disks."""
 
 
 @dataclass(frozen=True)
 class Part:
-    """One run of a benchmark.
+    """One run of a benchmark. Each repeat is a new process with new clusters.
 
     Attributes:
         seconds: its usual duration on two cores.
@@ -35,69 +42,86 @@ class Part:
         return f"benchmarks.{self.common} {self.quick if is_quick else self.full}".strip()
 
 
-def _each(flag: str, values: str) -> str:
+def each(flag: str, values: str) -> str:
     return " ".join(f"{flag}={value}" for value in values.split())
 
 
-_FAILOVER: Final = "failover --against=etcd --brief"
-_OTHER_FAULTS: Final = _each("--fault", "sigterm disk-stall cut-peers mute deaf")
-_CALLS: Final = _each(
-    "--call",
-    "range-100 get-serializable compare-and-put txn-100-puts txn-read-only lease-grant lease-renewal",
-)
+ZONES: Final = "ordinary.steady --round-trip-ms=20 --rates=200 --repeats=1"
+_FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
+_LASTING: Final = "narrow-link hanging-disk"
+_HICCUPS: Final = each("--row", "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart")
+_CALLS: Final = each("--call", "range-100 compare-and-put txn-100-puts txn-read-only lease-renewal")
 
 PARTS: Final = {
-    "outages": Part(80, f"{_FAILOVER} --load=idle --fault=kill --fault=sigstop", "--rounds=4", "--rounds=1"),
-    "steady": Part(60, "ordinary.steady --against=etcd", "--seconds=3 --repeats=3", "--seconds=0.5 --repeats=1"),
-    "workers": Part(45, "ordinary.workers --against=redis", "--seconds=1 --repeats=3", "--seconds=0.1 --repeats=1"),
+    "outages": Part(50, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
+    "hiccups": Part(110, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
+    "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
+    "zones": Part(30, f"{ZONES} --against=etcd", "--seconds=3", "--seconds=0.5"),
     "sustained": Part(
-        175,
+        95,
         "soak --against=etcd --operation=put --trial=flood",
-        "--minutes=1 --every=5 --compact-every=10 --flood-seconds=12 --wait-seconds=15",
+        "--minutes=0.4 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
+    "workers": Part(25, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),
     "lasting": Part(
-        780,
-        "failover --against=etcd",
-        "--lasting=all --rounds=2",
-        "--lasting=hanging-disk --lasting=far-voter --rounds=1 --seconds=2.5",
+        150,
+        "failover --against=etcd --rate=500",
+        each("--lasting", _LASTING),
+        "--lasting=hanging-disk --at=follower --seconds=6.5",
     ),
-    "other-outages": Part(90, f"{_FAILOVER} --load=idle {_OTHER_FAULTS}", "--rounds=2", "--rounds=1"),
     "throughput": Part(
-        60,
+        45,
         "throughput --against=etcd --operation=put --operation=get --generator=h2load --generator=client --repeats=1",
-        "--connections=1x1,100x10 --callers=1000 --seconds=2 --warm-up=0.5",
+        "--connections=100x10 --callers=1000 --seconds=2 --warm-up=0.5",
         "--connections=1x1 --callers=2 --seconds=1 --warm-up=0.5",
     ),
-    "fires": Part(30, "disaster fires --with-backup --seconds=1", "--count=3 --rate=2000", "--count=1 --rate=100"),
-    "keys": Part(35, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
-    "calls": Part(40, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
+    "calls": Part(30, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
-    "loaded-outages": Part(45, f"{_FAILOVER} --load=half --fault=kill", "--rounds=2", "--rounds=1"),
+    "fires": Part(15, "disaster fires --with-backup --seconds=1 --count=1", "--rate=2000", "--rate=100"),
+    "keys": Part(40, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }
 """The most important ones come first, in case the time runs out."""
 
+_PROGRAMS: Final = {"workers": "redis-server", "throughput": "h2load", "calls": "h2load", "outages": "strace"}
 
-def run(command: str, path: Path, setting: dict[str, Any], limit_s: float) -> str | None:
-    """Run a module that prints JSON, and save its result, also a bad one. Returns the reason if it has failed."""
+
+def check_host(names: Sequence[str]) -> None:
+    """Refuse at once what would fail later, or would leave out rows."""
+    missing = {program for name, program in _PROGRAMS.items() if name in names and not shutil.which(program)}
+    if "lasting" in names:
+        missing.update(filter(None, map(minority.lacks, _LASTING.split())))
+    if "hiccups" in names and (lacking := hiccups.lacks()):
+        missing.add(lacking)
+    if missing:
+        raise click.ClickException(f"these parts need {', '.join(sorted(missing))}: see benchmarks/README.md")
+
+
+class NoResult(Exception):
+    """A benchmark has crashed, or has not ended in time."""
+
+
+def run(command: str, limit_s: float, environment: Mapping[str, str] | None = None) -> dict[str, Any]:
+    """Run a module that prints JSON, and return its result, also a bad one. Raises NoResult."""
     if limit_s <= 0:
-        return "no time was left"
+        raise NoResult("no time was left")
     began = time.monotonic()
     words = [sys.executable, "-m", *command.split(), "--json"]
-    with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, process_group=0) as process:
+    with subprocess.Popen(
+        words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, process_group=0, env=environment
+    ) as process:
         try:
             output, _ = process.communicate(timeout=limit_s)
         except subprocess.TimeoutExpired:
-            return f"stopped after {limit_s:.0f} s"
+            raise NoResult(f"stopped after {limit_s:.0f} s") from None
         finally:
             _end_group(process)
     try:
         result = json.loads(output)
     except ValueError:
-        return f"exit status {process.returncode}, without a result"
+        raise NoResult(f"exit status {process.returncode}, without a result") from None
     about = {"command": f"python -m {command}", "took_s": round(time.monotonic() - began), "status": process.returncode}
-    path.write_text(json.dumps(setting | result | about, indent=1) + "\n")
-    return f"exit status {process.returncode}, see {path}" if process.returncode else None
+    return {**result, **about}
 
 
 def _end_group(process: subprocess.Popen[bytes]) -> None:

@@ -1,25 +1,27 @@
-"""The rows and charts of the manual. Each function gets the JSON of benchmarks, by the name of their part."""
+"""The rows and charts of the manual. A table gets one run, and a chart all runs, by the name of their part."""
 
 from __future__ import annotations
 
+import math
 import statistics
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import product
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.failover.faults import FAULTS
-from benchmarks.failover.minority import FAR_VOTER, ROLES
 from benchmarks.failover.minority_cluster import LASTING_FAULTS
 from benchmarks.harness import plots
+from benchmarks.hiccups.rows import ROWS
 from benchmarks.soak import report
 
 Json = Mapping[str, Any]
-Cell = str | float | None
+Cell = str | float | tuple[float, ...] | None
 Rows = Iterator[Sequence[Cell]]
 
 SYSTEMS: Final = ("raftkv", "etcd")
-_STEADY: Final = {
+_FAILED: Final = "round failed"
+STEADY: Final = {
     "get_p50_ms": "get, p50 in ms",
     "write_p50_ms": "compare-and-put, p50 in ms",
     "write_p99_ms": "compare-and-put, p99 in ms",
@@ -32,12 +34,31 @@ _SUSTAINED: Final = (
 )
 
 
-def cell(value: Cell) -> str:
-    if value is None:
-        return "-"
-    if isinstance(value, str):
-        return value
-    return f"{value:,.0f}" if isinstance(value, int) or value >= 10 else f"{value:.2f}"
+def _number(value: float, like: float) -> str:
+    return f"{value:,.0f}" if isinstance(value, int) or like >= 10 else f"{value:.2f}"
+
+
+def spread(cells: Sequence[Cell]) -> str:
+    """Return the runs of one cell as "median (least-most)", followed by the texts of runs that have no number."""
+    texts = []
+    if numbers := sorted(cell for cell in cells if isinstance(cell, int | float)):
+        middle = statistics.median(numbers)
+        if all(isinstance(number, int) for number in numbers):
+            middle = math.ceil(middle)
+        median, least, most = (_number(value, middle) for value in (middle, numbers[0], numbers[-1]))
+        texts.append(median if least == most else f"{median} ({least}-{most})")
+    if tuples := [cell for cell in cells if isinstance(cell, tuple)]:
+        texts.append(" / ".join(map(spread, zip(*tuples, strict=True))))
+    texts += dict.fromkeys(cell for cell in cells if isinstance(cell, str))
+    return "; ".join(texts) if texts else "-"
+
+
+def merged(tables: Iterable[Rows]) -> list[list[str]]:
+    """Merge the rows that have the same title."""
+    by_title: dict[Cell, list[Sequence[Cell]]] = {}
+    for row in chain.from_iterable(tables):
+        by_title.setdefault(row[0], []).append(row)
+    return [list(map(spread, zip(*rows, strict=True))) for rows in by_title.values()]
 
 
 def _where(rows: Iterable[Json], **wanted: object) -> list[Json]:
@@ -60,95 +81,92 @@ def summary(results: Json) -> Rows:
     if "outages" in results:
         for fault, verb in (("kill", "is killed"), ("sigstop", "hangs")):
             rows = [_where(results["outages"]["summary"], fault=fault, system=one)[0] for one in SYSTEMS]
-            title = f"{link('failover', 'outages')}: ms without a write after the leader {verb}, median"
-            yield title, *(row["outage_median_ms"] for row in rows)
-    if "lasting" in results and all(both := _common_faults(results["lasting"]["lasting"])):
-        title = f"{link('a sick member', 'lasting-faults')}: cases in which nine tenths of the write rate remain"
-        yield title, *(f"{sum(row['share'] >= 0.9 for row in rows)} of {len(rows)}" for rows in both)
-        yield "leases lost in all these cases", *(sum(row["leases_lost"] for row in rows) for rows in both)
+            title = f"{link('failover', 'outages')}: ms without a write after the leader {verb}"
+            yield title, *(map(_outage, rows))
+    if "hiccups" in results:
+        for kind, what in (("failed", "failed calls"), ("ended", "ended watches, leases and locks")):
+            columns = (_where(results["hiccups"]["cells"], system=one) for one in SYSTEMS)
+            title = f"{link('hiccups and maintenance', 'hiccups')}: {what} of etcd's clients"
+            yield title, *(_errors_of_etcd_clients(cells, kind) for cells in columns)
+    if "zones" in results:
+        where = link(f"members {results['zones']['round_trip_ms']:g} ms apart", "across-zones")
+        yield from _at_highest_rate(results["zones"], where, "get_p50_ms", "write_p50_ms")
     if "steady" in results:
-        for rate, name in product(_rates(results), ("get_p50_ms", "write_p50_ms", "cpu_percent")):
-            title = f"{link(f'{rate:,} requests a second', 'a-moderate-rate')}: {_STEADY[name]}"
-            yield title, *(results["steady"]["rows"][f"{rate}: {one}"][name] for one in SYSTEMS)
+        where = link(f"{_rates(results['steady'])[-1]:,} requests a second", "a-moderate-rate")
+        yield from _at_highest_rate(results["steady"], where, "get_p50_ms", "write_p50_ms", "cpu_percent")
     if "sustained" in results:
         seconds = 60 * results["sustained"]["plan"]["minutes"]
         title = f"puts per second, {link('sustained', 'sustained-load-and-floods')} for {seconds:g} s with compactions"
         yield title, *map(results["sustained"]["medians"]["put"].get("per_s", {}).get, SYSTEMS)
 
 
-def _common_faults(rows: Sequence[Json]) -> list[list[Json]]:
-    """Return each system's rows of those lasting faults that were measured on both."""
-    sick = [row for row in rows if "share" in row and row["fault"] != "healthy"]
-    common = [row for row in sick if len(_where(sick, fault=row["fault"], at=row["at"])) == len(SYSTEMS)]
-    return [_where(common, system=one) for one in SYSTEMS]
+def _errors_of_etcd_clients(cells: Sequence[Json], kind: str) -> Cell:
+    """Raftkv's client is left out, because it can repeat a write only with raftkv."""
+    if any("failure" in cell for cell in cells):
+        return _FAILED
+    return sum(count for one in cells for text, count in one["errors"][kind].items() if text.startswith(("go", "json")))
+
+
+def _at_highest_rate(result: Json, where: str, *names: str) -> Rows:
+    for name in names:
+        yield f"{where}: {STEADY[name]}", *(result["rows"][f"{_rates(result)[-1]}: {one}"][name] for one in SYSTEMS)
+
+
+def _outage(row: Json) -> Cell:
+    return "until healed" if row["stuck"] else float(row["outage_median_ms"])
 
 
 def outages(results: Json) -> Rows:
-    def times(row: Json) -> str:
-        stuck = f"; {row['stuck']} until healed" if row["stuck"] else ""
-        return f"{row['outage_median_ms']:,.0f} ({row['outage_max_ms']:,.0f}){stuck}"
-
-    rows = [row for result in results.values() for row in result["summary"]]
-    yield "fault of the leader", *(f"{one}: median (max), ms" for one in SYSTEMS)
-    for load, fault in _distinct(rows, "load", "fault"):
-        title = FAULTS[fault].title + ("" if load == "idle" else f", at {load} load")
-        yield title, *(times(_where(rows, load=load, fault=fault, system=one)[0]) for one in SYSTEMS)
+    rows = results["outages"]["summary"]
+    yield "fault of the leader", *(f"{one}, ms" for one in SYSTEMS)
+    for (fault,) in _distinct(rows, "fault"):
+        yield FAULTS[fault].title, *(_outage(_where(rows, fault=fault, system=one)[0]) for one in SYSTEMS)
     yield "acknowledged writes lost", *(sum(row["lost"] for row in _where(rows, system=one)) for one in SYSTEMS)
 
 
 def draw_outages(results: Json, path: Path) -> str:
-    rounds = [one for result in results.values() for one in result["rounds"]]
+    rounds = [one for result in results["outages"] for one in result["rounds"]]
     plots.outages(rounds, {name: fault.title for name, fault in FAULTS.items()}, path)
     return "The outage of each round, on a logarithmic scale"
 
 
+def hiccups(results: Json) -> Rows:
+    def counts(cell: Json) -> Cell:
+        return _FAILED if "failure" in cell else (cell["failed"], cell["ended"])
+
+    cells = results["hiccups"]["cells"]
+    titles = {"raftkv": "raftkv", "release": f"release {results['hiccups']['release']}", "etcd": "etcd"}
+    columns = [_where(cells, system=one) for one in titles]
+    yield "failed calls / ended waiters", *titles.values()
+    for (name,) in _distinct(cells, "row"):
+        yield ROWS[name].title, *(next(map(counts, _where(column, row=name)), None) for column in columns)
+    yield (
+        "**calls in flight at a stopping member**",
+        *(sum(one.get("in_flight", 0) for one in some) for some in columns),
+    )
+
+
 def lasting(results: Json) -> Rows:
-    rows = [row for row in results["lasting"]["lasting"] if row["fault"] != FAR_VOTER]
-    columns = {f"{role}: {one}": _where(rows, at=role, system=one) for role, one in product(ROLES, SYSTEMS)}
-    yield "share of the rate", *columns
-    for (fault,) in _distinct(rows, "fault"):
-        yield (
-            LASTING_FAULTS[fault].title,
-            *(next(map(_harm, _where(one, fault=fault)), None) for one in columns.values()),
-        )
-    measured = [[row for row in column if "failure" not in row] for column in columns.values()]
-    yield "**leases lost**", *(sum(row["leases_lost"] for row in column) for column in measured)
-    yield "**keys that expired early**", *(sum(row["expired_early"] for row in column) for column in measured)
-    yield "**cases that need an operator**", *(sum(not row["has_healed"] for row in column) for column in measured)
-    rates = [[row["rate_before"] for row in column] for column in measured]
-    yield "**puts per second before**", *(statistics.median(some) if some else None for some in rates)
+    rows = results["lasting"]["lasting"]
+    yield "", "share", "patient share", "Go: failed, %", "leases lost", "early TTLs", "needs an operator"
+    for row in rows:
+        title = f"{row['at']}, {LASTING_FAULTS[row['fault']].title}: {row['system']}"
+        if "failure" in row:
+            yield title, _FAILED, *[None] * 5
+        else:
+            harms = row["leases_lost"], row["expired_early"], "no" if row["has_healed"] else "yes"
+            yield title, row["share"], row["patient_share"], 100 * row["go_failed"], *harms
 
 
-def _harm(row: Json) -> str:
-    if "failure" in row:
-        return "round failed"
-    harms = {
-        f"leases lost: {row['leases_lost']}": row["leases_lost"],
-        f"early: {row['expired_early']}": row["expired_early"],
-        "operator": not row["has_healed"],
-    }
-    return "; ".join([f"{row['share']:.2f}", *filter(harms.get, harms)])
-
-
-def far_voter(results: Json) -> Rows:
-    times = {row["system"]: row.get("outages_ms") for row in _where(results["lasting"]["lasting"], fault=FAR_VOTER)}
-    columns = list(product(SYSTEMS, ("near", "far")))
-    yield "median outage, ms", *(f"{one}: {place}" for one, place in columns)
-    for name in ("SIGKILL", "SIGSTOP"):
-        yield (
-            name,
-            *(statistics.median(times[one][f"{name}-{at}"]) if times[one] else "round failed" for one, at in columns),
-        )
-
-
-def _rates(results: Json) -> list[int]:
-    return sorted({int(title.partition(":")[0]) for title in results["steady"]["rows"]})
+def _rates(result: Json) -> list[int]:
+    return sorted({int(title.partition(":")[0]) for title in result["rows"]})
 
 
 def steady(results: Json) -> Rows:
-    rows, rates = results["steady"]["rows"], _rates(results)
+    (result,) = results.values()
+    rows, rates = result["rows"], _rates(result)
     yield "", *(title for rate in rates for title in (f"{rate:,} a second: raftkv", "etcd", "ratio"))
-    for name, title in _STEADY.items():
+    for name, title in STEADY.items():
         yield (
             title,
             *(value for rate in rates for value in _with_ratio(*(rows[f"{rate}: {one}"][name] for one in SYSTEMS))),
@@ -179,9 +197,9 @@ def sustained(results: Json) -> Rows:
 
 
 def draw_sustained(results: Json, path: Path) -> str:
-    samples = {run["system"]: run["samples"] for run in results["sustained"]["runs"]}
+    samples = {run["system"]: run["samples"] for run in results["sustained"][0]["runs"]}
     report.draw_clients(samples, "puts, while the history is compacted", path)
-    return "The rate of puts and the latency of the quiet client over time"
+    return "The rate of puts and the latency of the quiet client during the first run"
 
 
 def throughput(results: Json) -> Rows:
@@ -218,6 +236,6 @@ def jobs(results: Json) -> Rows:
 
 
 def fires(results: Json) -> Rows:
-    yield "", "median", "max"
+    yield "", "raftkv"
     for name, title in (("lost_s", "seconds of writes lost"), ("announced_s", "seconds announced as uncertain")):
-        yield title, results["fires"][name]["median"], results["fires"][name]["max"]
+        yield title, results["fires"][name]["max"]

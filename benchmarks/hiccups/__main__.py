@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -20,22 +19,15 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.failover.faults import lacks_program
 from benchmarks.harness.release import LAST_RELEASE, release_environment
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import note
-from benchmarks.hiccups.rows import HICCUP_S, ROWS
+from benchmarks.hiccups.rows import HICCUP_S, ROWS, lacks
 from tests.rigs.hosts import hosts
 from tests.rigs.scratch import scratch_directory
-from tests.rigs.strace import missing_for_tracing
 
 COLUMNS: Final = ("raftkv", "release", "etcd")
 Cell = dict[str, Any]
-
-
-def lacks() -> str | None:
-    """Return what this host lacks for the benchmark, if anything."""
-    return "root" if os.geteuid() else lacks_program("ip", "etcd", "etcdctl")() or missing_for_tracing()
 
 
 def _in_new_cluster(
@@ -87,7 +79,7 @@ def _with_errors(cell: Cell) -> str:
     return "\n".join(lines)
 
 
-def counts(cells: Sequence[Cell]) -> str:
+def _counts(cells: Sequence[Cell]) -> str:
     """Return the repeats of a cell as "failed / ended (in flight)", each from the least to the most."""
 
     def span(kind: str) -> str:
@@ -109,7 +101,7 @@ def _table(cells: Sequence[Cell], names: Sequence[str], columns: Sequence[str]) 
     ]
     for name in names:
         repeats = ([cell for cell in cells if (cell["row"], cell["system"]) == (name, one)] for one in columns)
-        lines.append(line(ROWS[name].title, *map(counts, repeats)))
+        lines.append(line(ROWS[name].title, *map(_counts, repeats)))
     return lines
 
 

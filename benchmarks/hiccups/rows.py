@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import math
+import os
 import signal
 import subprocess
 import threading
@@ -16,10 +17,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Literal
 
+from benchmarks.failover.faults import lacks_program
 from benchmarks.failover.minority_cluster import Cluster, Member
 from raftkv.pb import paths
 from tests.rigs.hosts import Host
-from tests.rigs.strace import HANG_S, SlowDisk
+from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 from tests.support import wait_for
 
 Layout = Literal["three", "pair", "pods"]
@@ -29,6 +31,11 @@ DNS_LAG_S: Final = 15.0
 STEP_S: Final = 60.0
 STORED_KEYS: Final = 30_000
 _NOBODY: Final = "02:00:00:00:00:00"
+
+
+def lacks() -> str | None:
+    """Return what this host lacks for the benchmark, if anything."""
+    return "root" if os.geteuid() else lacks_program("ip", "etcd", "etcdctl")() or missing_for_tracing()
 
 
 @dataclass

@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from benchmarks import compare
 from benchmarks.figures import __main__ as figures
 from benchmarks.figures import pages, parts
 
@@ -26,52 +27,81 @@ def test_the_manual_has_one_place_for_each_table_and_shows_each_part():
     assert {part for block in pages.BLOCKS.values() for part in block.parts} == set(parts.PARTS)
 
 
-@pytest.mark.parametrize("is_quick", [False, True])
-@pytest.mark.parametrize("name", parts.PARTS)
-def test_the_benchmark_of_a_part_accepts_its_arguments(name, is_quick):
-    program, *words = *parts.PARTS[name].command(is_quick=is_quick).split(), "--json"
+def test_five_runs_of_all_parts_are_planned_within_an_hour():
+    assert parts.REPEATS >= 5
+    assert parts.REPEATS * sum(part.seconds for part in parts.PARTS.values()) < 3600
+
+
+@pytest.mark.parametrize(
+    "command",
+    sorted(
+        {part.command(is_quick=is_small) for part in parts.PARTS.values() for is_small in (False, True)}
+        | {part.command(is_short=is_small) for part in compare.PARTS.values() for is_small in (False, True)}
+    ),
+)
+def test_the_benchmark_of_a_part_accepts_its_arguments(command):
+    program, *words = *command.split(), "--json"
     module = importlib.import_module(program)
     if hasattr(module, "__path__"):
         module = importlib.import_module(f"{program}.__main__")
 
-    assert module.parse(words).json if name == "fires" else module.main.make_context(program, words).params["as_json"]
+    assert module.parse(words).json if "fires" in words else module.main.make_context(program, words).params["as_json"]
 
 
-def test_a_result_replaces_only_its_table_and_names_the_commit_and_the_host(tmp_path):
-    first = written(tmp_path, {"calls": ABOUT | {"rows": {"count": {"raftkv": 1000.0, "etcd": 4000.0}}}})
+def calls(*rates):
+    return {"calls": [ABOUT | {"rows": {"count": {"raftkv": rate, "etcd": 4000.0}}} for rate in rates]}
 
-    second = written(tmp_path, {"calls": ABOUT | {"rows": {"count": {"raftkv": 2000.0, "etcd": 4000.0}}}}, tmp_path)
+
+def test_runs_replace_only_their_table_with_their_spread_commit_and_host(tmp_path):
+    first = written(tmp_path, calls(1000.0, 1000.0, 1000.0))
+
+    second = written(tmp_path, calls(8000.0, 1000.0, 2000.0), tmp_path)
 
     assert second[0] == (figures.ROOT / "README.md").read_text()
-    assert first[1] != second[1] == first[1].replace("| 1,000 | 4,000 | 0.25 |", "| 2,000 | 4,000 | 0.50 |")
-    assert "raftkv 0.5.0 at abc1234, etcd 3.5.30, Python 3.11.1; 2 cores, Abacus." in second[1]
+    row = "| 2,000 (1,000-8,000) | 4,000 | 0.50 (0.25-2.00) |"
+    assert first[1] != second[1] == first[1].replace("| 1,000 | 4,000 | 0.25 |", row)
+    assert "of 3 runs: raftkv 0.5.0 at abc1234, etcd 3.5.30, Python 3.11.1; 2 cores, Abacus." in second[1]
 
 
-def test_harm_failed_rounds_and_missing_parts_are_shown(tmp_path):
-    well = {"fault": "clone", "rate_before": 9, "share": 1.0, "leases_lost": 0, "expired_early": 0, "has_healed": True}
-    rows = [
-        well | {"at": "follower", "system": "raftkv", "share": 0.5, "leases_lost": 3, "has_healed": False},
-        well | {"at": "follower", "system": "etcd"},
-        well | {"at": "leader", "system": "raftkv"},
-        {"fault": "clone", "at": "leader", "system": "etcd", "failure": "exit status 1"},
-        *({"fault": "far-voter", "system": system, "failure": "exit status 1"} for system in ("raftkv", "etcd")),
+def test_the_harm_and_the_failure_of_single_runs_are_shown(tmp_path):
+    case = {"fault": "clone", "at": "leader", "system": "etcd"}
+    well = case | {
+        "share": 1.0,
+        "patient_share": 1.0,
+        "go_failed": 0.0,
+        "leases_lost": 0,
+        "expired_early": 0,
+        "has_healed": True,
+    }
+    rows = [well, well, well | {"share": 0.5, "leases_lost": 3, "has_healed": False}, case | {"failure": "status 1"}]
+
+    _, page = written(tmp_path, {"lasting": [ABOUT | {"lasting": [row], "status": "failure" in row} for row in rows]})
+
+    assert "a clone runs: etcd | 1.00 (0.50-1.00); round failed | 1.00 | 0.00 | 0 (0-3) | 0 | no; yes |" in page
+    assert "`lasting` failed a check" in page
+
+
+def test_the_summary_counts_only_etcds_clients_and_names_missing_parts(tmp_path):
+    errors = {"failed": {"go put, all: no": 2, "asyncio put, all: no": 1}, "ended": {}}
+    cells = [
+        {"row": "restart", "system": "raftkv", "failure": "exit status 1"},
+        {"row": "restart", "system": "etcd", "failed": 3, "ended": 0, "errors": errors},
     ]
 
-    readme, page = written(tmp_path, {"lasting": ABOUT | {"lasting": rows, "status": 1}})
+    readme, page = written(tmp_path, {"hiccups": [ABOUT | {"release": "abc", "cells": cells}]})
 
-    assert "| a clone runs | 0.50; leases lost: 3; operator | 1.00 | 1.00 | round failed |" in page
-    assert "| 0 of 1 | 1 of 1 |" in readme
+    assert "| rolling restart | round failed | - | 3 / 0 |" in page
+    assert "failed calls of etcd's clients | round failed | 2 |" in readme
     assert "`steady` was not measured" in readme
-    assert "`lasting` failed a check" in readme
 
 
 @pytest.mark.parametrize(
     ("program", "limit_s", "failure", "saved"),
     [
-        ("""print('{"rate": 2}')""", 60, "None", 2),
-        ("""print('{"rate": 2}'); exit(1)""", 60, "exit status 1, see", 2),
-        ("exit(3)", 60, "exit status 3, without a result", 1),
-        ("import time; time.sleep(60)", 0.1, "stopped after", 1),
+        ("""print('{"rate": 2}')""", 60, "None", [2, 2]),
+        ("""print('{"rate": 2}'); exit(1)""", 60, "exit status 1, see", [2, 2]),
+        ("exit(3)", 60, "exit status 3, without a result", [1]),
+        ("import time; time.sleep(60)", 0.1, "stopped after", [1]),
     ],
     ids=["good", "bad", "crash", "hang"],
 )
@@ -79,15 +109,17 @@ def test_only_a_new_result_replaces_the_saved_one(tmp_path, monkeypatch, program
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(parts, "STOP_S", 0.1)
     (tmp_path / "part.py").write_text(program)
-    (path := tmp_path / "part.json").write_text('{"rate": 1}')
+    (path := tmp_path / "jobs.json").write_text('[{"rate": 1}]')
+    monkeypatch.setattr(figures, "setting_of", lambda _: SETTING)
+    monkeypatch.setattr(figures, "run", lambda *_: parts.run("part", limit_s))
 
-    assert str(parts.run("part", path, SETTING, limit_s)).startswith(failure)
-    assert json.loads(path.read_text())["rate"] == saved
+    assert str(figures.measure(["jobs"], tmp_path, 600, 2, is_quick=True).get("jobs")).startswith(failure)
+    assert [run["rate"] for run in json.loads(path.read_text())] == saved
 
 
 def test_each_part_is_reported_after_a_failed_one(tmp_path, monkeypatch):
     monkeypatch.setattr(figures, "setting_of", lambda _: SETTING)
 
-    failures = figures.measure(["jobs", "fires"], tmp_path, 0, is_quick=True)
+    failures = figures.measure(["jobs", "fires"], tmp_path, 0, 1, is_quick=True)
 
     assert failures == {"jobs": "no time was left", "fires": "no time was left"}
