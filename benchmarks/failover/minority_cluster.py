@@ -43,6 +43,8 @@ class Member:
     def __init__(self, system: str, name: str, host: Host, data: Path, initial_cluster: str) -> None:
         self.name, self.host, self.data = name, host, data
         self.flags: list[str] = []
+        self.has_own_session = False
+        """Linux divides the processors among sessions. Such a member does not get Ctrl-C."""
         self._command = [*COMMANDS[system], "--name", name, "--data-dir", str(data)]
         self._initial_cluster = initial_cluster
         self._process: subprocess.Popen[bytes] | None = None
@@ -65,7 +67,9 @@ class Member:
                 *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, *self.flags, *flags),
             )
             with self.data.with_suffix(".log").open("ab") as log:
-                self._process = subprocess.Popen(command, stdout=log, stderr=log)
+                self._process = subprocess.Popen(
+                    command, stdout=log, stderr=log, start_new_session=self.has_own_session
+                )
 
     def send(self, number: signal.Signals) -> None:
         if self._process is not None:

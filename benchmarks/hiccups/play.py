@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
+import signal
 import sys
 import time
 from collections import Counter
@@ -98,6 +100,8 @@ class Round:
         for kind, (call, callers) in calls.items():
             writer = Writer(partial(self._call, kind, way, call), callers=callers)
             self._writers.append((writer, callers * CALLER_PER_S))
+        if len(endpoints) > 1:  # After these writes, this client prefers the leader, unlike the blocking one.
+            await asyncio.gather(*(client.put(clients.KEY, "") for _ in range(64)))
         lease = await client.lease(3600, renew=False)
         for waiter in WAITERS:
             wait = await Wait.blocked(endpoints, client, f"waiters/{self._name}/{port}/{waiter.__name__}", lease.id)
@@ -158,6 +162,19 @@ async def _play_row(name: str, deployment: Deployment) -> dict[str, Any]:
 
 def _play(system: str, names: Sequence[str], places: Sequence[tuple[str, int]], directory: str) -> None:
     deployment = Deployment(system, ROWS[names[0]].layout, [Host(*place) for place in places], Path(directory))
+
+    def abort(number: int, _frame: object) -> None:
+        """Unwinding would wait for the row's thread. The clients' processes get the signal of the group themselves."""
+        for member in deployment.members:
+            member.send(signal.SIGKILL)
+        os._exit(128 + number)
+
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, abort)
+    for member in deployment.members:
+        member.has_own_session = (
+            True  # As in `LocalCluster`. On a busy host, all would share one part with the clients.
+        )
     with closing(deployment.cluster) as cluster:
         cluster.start()
         time.sleep(SETTLE_S)
