@@ -97,7 +97,7 @@ PARTS: Final = {
         runs=(2, 1),
     ),
     "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2"),
-    "zones": Part(_steady, ZONES, "--seconds=3", "--seconds=2"),
+    "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2"),
     "workers": Part(
         _workers, "ordinary.workers --repeats=1", "--seconds=1.5", "--seconds=1 " + each("--call", "get put lock")
     ),

@@ -38,7 +38,7 @@ BLOCKS: Final = {
     "outages": Block(("outages",), tables.outages, tables.draw_outages),
     "hiccups": Block(("hiccups",), tables.hiccups),
     "lasting": Block(("lasting",), tables.lasting),
-    "zones": Block(("zones",), tables.steady),
+    "zones": Block(("near-zones", "zones"), tables.zones),
     "steady": Block(("steady",), tables.steady),
     "workers": Block(("workers",), tables.workers),
     "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),

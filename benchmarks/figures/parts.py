@@ -46,7 +46,7 @@ def each(flag: str, values: str) -> str:
     return " ".join(f"{flag}={value}" for value in values.split())
 
 
-ZONES: Final = "ordinary.steady --round-trip-ms=20 --rates=200 --repeats=1"
+ZONES: Final = "ordinary.steady --rates=200 --repeats=1 --round-trip-ms"
 _FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
 _LASTING: Final = "narrow-link hanging-disk"
 _HICCUPS: Final = each("--row", "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart")
@@ -56,7 +56,8 @@ PARTS: Final = {
     "outages": Part(50, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
     "hiccups": Part(110, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
     "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
-    "zones": Part(30, f"{ZONES} --against=etcd", "--seconds=3", "--seconds=0.5"),
+    "zones": Part(30, f"{ZONES}=20 --against=etcd", "--seconds=3", "--seconds=0.5"),
+    "near-zones": Part(20, f"{ZONES}=2 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "sustained": Part(
         95,
         "soak --against=etcd --operation=put --trial=flood",

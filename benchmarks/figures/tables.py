@@ -23,6 +23,7 @@ SYSTEMS: Final = ("raftkv", "etcd")
 _FAILED: Final = "round failed"
 STEADY: Final = {
     "get_p50_ms": "get, p50 in ms",
+    "get_p99_ms": "get, p99 in ms",
     "write_p50_ms": "compare-and-put, p50 in ms",
     "write_p99_ms": "compare-and-put, p99 in ms",
     "cpu_percent": "members, % of a core",
@@ -163,14 +164,19 @@ def _rates(result: Json) -> list[int]:
 
 
 def steady(results: Json) -> Rows:
-    (result,) = results.values()
-    rows, rates = result["rows"], _rates(result)
+    rows, rates = results["steady"]["rows"], _rates(results["steady"])
     yield "", *(title for rate in rates for title in (f"{rate:,} a second: raftkv", "etcd", "ratio"))
     for name, title in STEADY.items():
         yield (
             title,
             *(value for rate in rates for value in _with_ratio(*(rows[f"{rate}: {one}"][name] for one in SYSTEMS))),
         )
+
+
+def zones(results: Json) -> Rows:
+    (result,) = results.values()
+    yield f"{_rates(result)[-1]:,} requests a second", *SYSTEMS
+    yield from _at_highest_rate(result, f"{result['round_trip_ms']:g} ms apart", *STEADY)
 
 
 def workers(results: Json) -> Rows:
