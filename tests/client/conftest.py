@@ -12,6 +12,7 @@ import pytest_asyncio
 
 import raftkv
 from raftkv.client.threads.forwarding import finished
+from raftkv.client.transport.silence import Silence
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.pb import store_pb2
@@ -84,8 +85,16 @@ def patient_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.client.transport.engine.LAST_S", WAIT_S)
 
 
+@pytest.fixture
+def patient_single_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Tests hold calls at a fake store and count them. On a busy host, a client would take that for silence."""
+    monkeypatch.setattr(
+        "raftkv.client.transport.pool.Silence", lambda stall_s, count: Silence(stall_s if count > 1 else WAIT_S, count)
+    )
+
+
 @pytest_asyncio.fixture(loop_scope="function")
-async def new_store() -> AsyncIterator[Callable[..., Awaitable[FakeStore]]]:
+async def new_store(patient_single_endpoint: None) -> AsyncIterator[Callable[..., Awaitable[FakeStore]]]:
     """Creates fake stores that end with the test."""
     stores: list[FakeStore] = []
     ports = ExitStack()

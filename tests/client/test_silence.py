@@ -18,6 +18,11 @@ from tests.client.test_direct_line import warm
 from tests.support import WAIT_S, eventually
 
 
+@pytest.fixture
+def patient_single_endpoint():
+    """These tests use the real limits."""
+
+
 def wait_s(silence, now, *, timeout=40, **more):
     return pytest.approx(silence.leave_at(sent_at=now, deadline=now + timeout, heard_at=0, **more) - now)
 
