@@ -201,8 +201,9 @@ class Requests:
         self._is_leader_awaited = False
         self._proposals.tick()
         if self.retry_timer.tick(ticks) and (self._has_unproposed or self._raft.role is not RoleName.LEADER):
-            # Only the requests of followers can get lost, because they are sent to the leader over the network.
-            self.retry_unresolved()
+            # Only the requests of followers can get lost, because they are sent to the leader over the network. The
+            # Raft core reports lost reads itself.
+            self._propose_again()
 
     def pace(self, now_s: float, *, members: int) -> None:
         """Decide how much is accepted and proposed until the next tick."""
@@ -235,6 +236,9 @@ class Requests:
     def retry_unresolved(self) -> None:
         """Send all unanswered batches and reads again, after a change of the leader or a lost message."""
         self._reads.ask_again()
+        self._propose_again()
+
+    def _propose_again(self) -> None:
         self._has_unproposed = False
         if self._raft.leader == NO_NODE:
             return
