@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.job_keys import TAKEN
 from raftkv.pb.key_queue_requests import key_of
-from raftkv.version import COMPOUND_COMMANDS
+from raftkv.version import COMPOUND_COMMANDS, JOB_CLAIMS
 
 OPERATION_WEIGHT: Final = 2
 """Cost of an operation in a transaction, in plain puts. A deletion takes up to twice as long as a put."""
@@ -124,6 +125,15 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         weight=lambda _: 8,
         audited_method=paths.TXN,
         audited_fields=_lock_fields,
+    ),
+    "claim": ClientCommand(
+        first_version=JOB_CLAIMS,
+        is_applied_once=True,
+        changes_data=True,
+        adds_data=lambda _: True,
+        weight=lambda claim: OPERATION_WEIGHT * (1 + len(claim.finishes) + 2 * (claim.count + claim.ahead)),
+        audited_method=paths.TXN,
+        audited_fields=lambda claim: {"keys": [claim.prefix + name for name in (TAKEN, *claim.finishes)]},
     ),
     "compaction": ClientCommand(
         first_version=0,

@@ -22,9 +22,10 @@ EXAMPLES = {
     "txn": {"success": [{"request_put": {"key": b"q/a"}}]},
     "increment": {"key": b"q/a", "by": 1},
     "lock": {"prefix": b"q/", "lease": 7},
+    "claim": {"prefix": b"q/", "lease": 7, "count": 1},
 }
 """Requests that change a key below `q/` after `reset`."""
-KEYS = (b"q/a",)
+KEYS = (b"q/a", b"q/jobs/a")
 
 
 async def reset(store):

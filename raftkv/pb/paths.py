@@ -62,6 +62,7 @@ OBSERVE = "/v3electionpb.Election/Observe"
 RESIGN = "/v3electionpb.Election/Resign"
 
 BATCHES = "/raftkv.store.Store/Batches"
+WAIT_FOR_JOBS = "/raftkv.store.Store/WaitForJobs"
 OPEN_SESSION = "/raftkv.store.Store/OpenSession"
 FLIGHT_RECORD = "/raftkv.flight.Flight/Record"
 NODE_REPORT = "/raftkv.report.Report/Node"

@@ -1,4 +1,5 @@
 from raftkv.pb import auth_pb2 as _auth_pb2
+from raftkv.pb import mvcc_pb2 as _mvcc_pb2
 from raftkv.pb import rpc_pb2 as _rpc_pb2
 from raftkv.pb import settings_pb2 as _settings_pb2
 from google.protobuf.internal import containers as _containers
@@ -11,7 +12,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "session", "sequence", "settled_below")
+    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "claim", "session", "sequence", "settled_below")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +33,7 @@ class Command(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_BELOW_FIELD_NUMBER: _ClassVar[int]
@@ -55,10 +57,11 @@ class Command(_message.Message):
     settings: _settings_pb2.SettingsChange
     increment: IncrementRequest
     lock: LockRequest
+    claim: ClaimRequest
     session: int
     sequence: int
     settled_below: int
-    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., claim: _Optional[_Union[ClaimRequest, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
     __slots__ = ("key", "by", "least", "most", "lease", "creates", "lease_if_new", "head_min", "head_max", "tail")
@@ -127,6 +130,75 @@ class LockResponse(_message.Message):
     ttl: int
     key_count: int
     def __init__(self, create_revision: _Optional[int] = ..., ttl: _Optional[int] = ..., key_count: _Optional[int] = ...) -> None: ...
+
+class ClaimRequest(_message.Message):
+    __slots__ = ("prefix", "lease", "token", "count", "ahead", "stop_words", "first_notes", "finishes", "finishes_revision")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    LEASE_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    AHEAD_FIELD_NUMBER: _ClassVar[int]
+    STOP_WORDS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_NOTES_FIELD_NUMBER: _ClassVar[int]
+    FINISHES_FIELD_NUMBER: _ClassVar[int]
+    FINISHES_REVISION_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    lease: int
+    token: bytes
+    count: int
+    ahead: int
+    stop_words: _containers.RepeatedScalarFieldContainer[bytes]
+    first_notes: bytes
+    finishes: _containers.RepeatedScalarFieldContainer[bytes]
+    finishes_revision: int
+    def __init__(self, prefix: _Optional[bytes] = ..., lease: _Optional[int] = ..., token: _Optional[bytes] = ..., count: _Optional[int] = ..., ahead: _Optional[int] = ..., stop_words: _Optional[_Iterable[bytes]] = ..., first_notes: _Optional[bytes] = ..., finishes: _Optional[_Iterable[bytes]] = ..., finishes_revision: _Optional[int] = ...) -> None: ...
+
+class ClaimResponse(_message.Message):
+    __slots__ = ("revision", "jobs", "free_count", "is_held_up", "due_ns")
+    class Job(_message.Message):
+        __slots__ = ("job", "notes")
+        JOB_FIELD_NUMBER: _ClassVar[int]
+        NOTES_FIELD_NUMBER: _ClassVar[int]
+        job: _mvcc_pb2.KeyValue
+        notes: _mvcc_pb2.KeyValue
+        def __init__(self, job: _Optional[_Union[_mvcc_pb2.KeyValue, _Mapping]] = ..., notes: _Optional[_Union[_mvcc_pb2.KeyValue, _Mapping]] = ...) -> None: ...
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    FREE_COUNT_FIELD_NUMBER: _ClassVar[int]
+    IS_HELD_UP_FIELD_NUMBER: _ClassVar[int]
+    DUE_NS_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    jobs: _containers.RepeatedCompositeFieldContainer[ClaimResponse.Job]
+    free_count: int
+    is_held_up: bool
+    due_ns: int
+    def __init__(self, revision: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[ClaimResponse.Job, _Mapping]]] = ..., free_count: _Optional[int] = ..., is_held_up: _Optional[bool] = ..., due_ns: _Optional[int] = ...) -> None: ...
+
+class WaitForJobsRequest(_message.Message):
+    __slots__ = ("prefix", "wait_ms", "count", "worker", "now_ns")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    NOW_NS_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    wait_ms: int
+    count: int
+    worker: bytes
+    now_ns: int
+    def __init__(self, prefix: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., count: _Optional[int] = ..., worker: _Optional[bytes] = ..., now_ns: _Optional[int] = ...) -> None: ...
+
+class WaitForJobsResponse(_message.Message):
+    __slots__ = ("revision", "free_count", "due_ns", "cluster_version")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    FREE_COUNT_FIELD_NUMBER: _ClassVar[int]
+    DUE_NS_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    free_count: int
+    due_ns: int
+    cluster_version: int
+    def __init__(self, revision: _Optional[int] = ..., free_count: _Optional[int] = ..., due_ns: _Optional[int] = ..., cluster_version: _Optional[int] = ...) -> None: ...
 
 class SessionRecord(_message.Message):
     __slots__ = ("used_at_ms", "settled_below", "sequences", "checks", "revisions", "answers", "user")
@@ -434,7 +506,7 @@ class BatchResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
 
 class Answer(_message.Message):
-    __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lock")
+    __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lock", "claim")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
@@ -443,6 +515,7 @@ class Answer(_message.Message):
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
     put: _rpc_pb2.PutResponse
     delete_range: _rpc_pb2.DeleteRangeResponse
     txn: _rpc_pb2.TxnResponse
@@ -451,7 +524,8 @@ class Answer(_message.Message):
     failure: Failure
     increment: IncrementResponse
     lock: LockResponse
-    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeResponse, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnResponse, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionResponse, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeResponse, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ..., lock: _Optional[_Union[LockResponse, _Mapping]] = ...) -> None: ...
+    claim: ClaimResponse
+    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeResponse, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnResponse, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionResponse, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeResponse, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ..., lock: _Optional[_Union[LockResponse, _Mapping]] = ..., claim: _Optional[_Union[ClaimResponse, _Mapping]] = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("code", "message", "outcome", "limit")

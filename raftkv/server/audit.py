@@ -52,6 +52,7 @@ READS: Final = frozenset(
         paths.OBSERVE,
         paths.OPEN_SESSION,
         paths.BATCHES,
+        paths.WAIT_FOR_JOBS,
         paths.NODE_REPORT,
         paths.SETTINGS_GET,
         paths.FLIGHT_RECORD,

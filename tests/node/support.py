@@ -119,7 +119,11 @@ class HeldApplier:
         self._post = post
         self._wanted = wanted
         self._waiting: deque[Callable[[], None]] = deque()
+        self._observer = None
         self.given_index = machine.applied_index
+
+    def observe(self, observer) -> None:
+        self._observer = observer
 
     def apply(self, entries: Sequence[Entry]) -> Sequence[AppliedBatch]:
         self.given_index = entries[-1].index
@@ -161,6 +165,8 @@ class HeldApplier:
         version = self.machine.members_version
         batches = self.machine.apply(entries, wanted=self._wanted)
         self._post(Applied(entries[-1].index, batches, self.machine.members_version != version, self.machine.clock))
+        if self._observer is not None and (seen := self._observer(self.machine)) is not None:
+            self._post(seen)
 
     def _install(self, path: Path, snapshot: SnapshotMeta) -> None:
         self.machine.install(path, snapshot)

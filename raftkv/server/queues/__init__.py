@@ -1,1 +1,1 @@
-"""The queues of keys behind locks and elections, built with the transactions, watches and leases that clients use."""
+"""Calls that wait for a lock, an election or a job, built with the transactions, watches and leases that clients use."""

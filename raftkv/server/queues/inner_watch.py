@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, Self
 
+from raftkv.net.grpc_messages import RESUMES_HEADER
 from raftkv.net.listeners.call import Response, whole
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls.context import Context
@@ -18,7 +19,15 @@ WAITING_MAX: Final = 16
 class InnerWatch:
     """A context manager for one stream of watches inside the node."""
 
-    def __init__(self, service: WatchService, context: Context, *watches: rpc_pb2.WatchCreateRequest) -> None:
+    def __init__(
+        self,
+        service: WatchService,
+        context: Context,
+        *watches: rpc_pb2.WatchCreateRequest,
+        can_move: bool = False,
+    ) -> None:
+        self.metadata: Final = (("hasleader", "true"), (RESUMES_HEADER, "true")) if can_move else ()
+        """If its callers can repeat their calls at another member, the watch ends as soon as this one cannot serve."""
         self._service = service
         self._context = context
         self._watches = watches
@@ -62,8 +71,6 @@ class InnerWatch:
 
     deadline: Final = None
     identity: Final = None
-    metadata: Final = ()
-    """The node's own watch has no header `hasleader`, so it does not end when there is no leader."""
 
     @property
     def connection(self) -> str:

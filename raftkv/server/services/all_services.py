@@ -18,6 +18,7 @@ from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.drill_faults import links
 from raftkv.server.membership import connected_peers
 from raftkv.server.parts import Parts
+from raftkv.server.queues.idle_workers import IdleWorkers
 from raftkv.server.queues.key_queues import KeyQueues
 from raftkv.server.services.auth import AuthService
 from raftkv.server.services.backup import BackupService
@@ -119,6 +120,7 @@ class AllServices:
             self._store,
             self.leases,
             LockService(queues, kv),
+            IdleWorkers(node, self.watches, hold_s=hold_s),
             elections,
             cluster,
             SettingsService(node, parts.versions),

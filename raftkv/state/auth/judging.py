@@ -14,6 +14,7 @@ from typing import Final
 
 from raftkv.errors import PERMISSION_DENIED, PermissionDenied
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.job_keys import JOBS, NOTES, TAKEN
 from raftkv.pb.key_queue_requests import end_of, key_of
 from raftkv.state.auth.caller import Caller
 from raftkv.state.auth.key_set import KeySet
@@ -98,6 +99,17 @@ def check_lock(rights: Rights, request: store_pb2.LockRequest, lease_is_in: Leas
     check_put(rights, rpc_pb2.PutRequest(key=key_of(request.prefix, request.lease), lease=request.lease), lease_is_in)
 
 
+def check_claim(rights: Rights, request: store_pb2.ClaimRequest, lease_is_in: LeaseIsIn) -> None:
+    """A claim needs the permissions to read its queue, and to write every key that it might change."""
+    prefix, writes = request.prefix, rights.writes
+    check_range(rights, prefix, end_of(prefix))
+    areas = [prefix + area for area in (JOBS, TAKEN, *([NOTES] if request.first_notes else []))]
+    may_claim = all(writes.covers(area, end_of(area)) for area in areas)
+    if not may_claim or not all(writes.holds(prefix + name) for name in request.finishes):
+        raise PermissionDenied(PERMISSION_DENIED)
+    check_lease(rights, request.lease, lease_is_in)
+
+
 Judge = Callable[[Rights, store_pb2.Command, LeaseIsIn], None]
 
 JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
@@ -107,6 +119,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "txn": lambda rights, command, lease_is_in: check_txn(rights, command.txn, lease_is_in),
         "increment": lambda rights, command, lease_is_in: check_increment(rights, command.increment, lease_is_in),
         "lock": lambda rights, command, lease_is_in: check_lock(rights, command.lock, lease_is_in),
+        "claim": lambda rights, command, lease_is_in: check_claim(rights, command.claim, lease_is_in),
         "range": lambda rights, command, _: check_range(rights, command.range.key, command.range.range_end),
         "compaction": lambda rights, _, __: require_root(rights),
         "member_update": lambda rights, _, __: require_root(rights),

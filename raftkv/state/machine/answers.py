@@ -9,6 +9,7 @@ from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.machine.compound import increment, lock
+from raftkv.state.machine.job_claims import claim
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.reading import read_range
 from raftkv.state.mvcc.responses import LargeResponse
@@ -29,6 +30,7 @@ Answer = (
     | store_pb2.OpenSessionResponse
     | store_pb2.IncrementResponse
     | store_pb2.LockResponse
+    | store_pb2.ClaimResponse
     | rpc_pb2.AlarmResponse
     | rpc_pb2.StatusResponse
     | rpc_pb2.AuthStatusResponse
@@ -84,6 +86,8 @@ def apply_command(
                 return increment(store, command.increment)
             case "lock":
                 return lock(store, command.lock)
+            case "claim":
+                return (yield from claim(store, command.claim))
             case "compaction":
                 return commands.compact(store, command.compaction, wanted=wanted)
             case "range":

@@ -19,6 +19,7 @@ import lmdb
 from raftkv.durations import Durations
 from raftkv.errors import CorruptionError, DataDirError, DiskFullError, RequestError, StorageError
 from raftkv.pb import rpc_pb2
+from raftkv.pb.key_queue_requests import end_of
 from raftkv.raft.types import Entry, Membership, SnapshotMeta
 from raftkv.state.auth import NOBODY, Caller
 from raftkv.state.lease.clock import ClockView
@@ -27,6 +28,7 @@ from raftkv.state.machine import records, snapshot
 from raftkv.state.machine.answers import AppliedBatch
 from raftkv.state.machine.application import Application
 from raftkv.state.machine.config import Bootstrap, StoreLimits
+from raftkv.state.machine.job_claims import first_jobs
 from raftkv.state.machine.read_judge import ReadJudge
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.short_reads import Get, read_gets
@@ -460,6 +462,11 @@ class StateMachine:
             "read",
             lambda: reader.read(self._store, records=records, size=size, previous=previous, may_pass=may_pass),
         )
+
+    def first_jobs(self, prefix: bytes, count: int, caller: Caller) -> tuple[list[bytes], int] | None:
+        """See `job_claims.first_jobs`."""
+        self._judge.check_range(caller, rpc_pb2.RangeRequest(key=prefix, range_end=end_of(prefix)))
+        return self.inspect(lambda store: first_jobs(store, prefix, count))
 
     def inspect(self, read: Callable[[Store], _T]) -> _T:
         """Call a function that only reads the store, without any check of permissions."""

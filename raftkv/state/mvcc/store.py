@@ -29,6 +29,7 @@ from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.leases import Leases
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex, digest_of
+from raftkv.state.mvcc.queue_heads import QueueHeads
 from raftkv.state.mvcc.schema import (
     COUNTERS,
     COUNTERS_KEY,
@@ -126,6 +127,7 @@ class Store:
         """Cache for the number of keys in ranges, and for responses to range requests."""
         self.creation_orders = CreationOrders()
         """Cache of the keys in the order of their creation, for ranges that were searched by create revision."""
+        self.queue_heads = QueueHeads()
         self.long_keys: LongKeys | None = None
         """Access to keys that are too long for LMDB; None if the store has never had such a key."""
         self._takes_long_keys = False
@@ -287,6 +289,7 @@ class Store:
         self.dirty = False
         self.blocks.clear()
         self.creation_orders.clear()
+        self.queue_heads.clear()
 
     # --- the place of the index ---------------------------------------------------------------------------------------
 
@@ -347,6 +350,8 @@ class Store:
             self.blocks.change(key, int(version == 1), main)
         if version == 1 and self.creation_orders:
             self.creation_orders.change(key, main)
+        if version == 1 and self.queue_heads:
+            self.queue_heads.change(key, exists=True)
         self._changes = sub + 1
         self.operation_counts.puts += 1
 
@@ -377,7 +382,7 @@ class Store:
             self._write_deferred_of(map(_key_of, puts))
         index, salt = self.index, self.index.salt
         seek, last_version, found_version, put_version = index.seek, index.last_version, index.found_version, index.put
-        blocks, creation_orders = self.blocks or None, self.creation_orders or None
+        blocks, creation_orders, queue_heads = self.blocks or None, self.creation_orders or None, self.queue_heads
         values: list[tuple[bytes, bytes]] = []
         hashes = 0
         for (key, value, lease), (main, sub) in zip(puts, revisions, strict=True):
@@ -399,6 +404,8 @@ class Store:
                 blocks.change(key, int(version == 1), main)
             if creation_orders is not None and version == 1:
                 creation_orders.change(key, main)
+            if queue_heads and version == 1:
+                queue_heads.change(key, exists=True)
         _, added = self.revisions_cursor.putmulti(values, append=True)
         assert added == len(puts), f"revision {REVISION.unpack(values[0][0])} or a later one is stored already"
         self._set_hash += hashes
@@ -434,6 +441,8 @@ class Store:
             self.blocks.change(key, -1, main)
         if self.creation_orders:
             self.creation_orders.change(key, 0)
+        if self.queue_heads:
+            self.queue_heads.change(key, exists=False)
         if lease:
             self._leases.detach(lease, key)
         self._changes += 1
@@ -482,6 +491,8 @@ class Store:
             start = end
         if self.creation_orders:
             self.creation_orders.delete_all(keys)
+        if self.queue_heads:
+            self.queue_heads.delete_all(keys)
 
     def _write_deferred_of(self, keys: Iterable[bytes]) -> None:
         """Write the deferred tombstones of keys that are about to be put again."""

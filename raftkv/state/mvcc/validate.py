@@ -21,6 +21,7 @@ from raftkv.errors import (
     InvalidArgument,
 )
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.job_keys import CLAIMS_MAX, QUEUE_PREFIX_BYTES_MAX
 
 MAX_TXN_OPS = 128
 """etcd's default of --max-txn-ops."""
@@ -105,10 +106,30 @@ def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) ->
         case "lock":
             if not command.lock.lease or not command.lock.prefix.endswith(b"/"):
                 raise InvalidArgument("raftkv: a lock needs the ID of a lease, and a prefix that ends with a slash")
+        case "claim":
+            _check_claim(command.claim)
         case "compaction":
             pass
         case _:
             raise InvalidArgument(KEY_NOT_FOUND)  # etcd returns this error for an empty operation in a txn.
+
+
+def check_queue(prefix: bytes) -> None:
+    if not prefix.endswith(b"/") or len(prefix) > QUEUE_PREFIX_BYTES_MAX:
+        raise InvalidArgument(
+            f"raftkv: the prefix of a queue must end with a slash, and have at most {QUEUE_PREFIX_BYTES_MAX} bytes"
+        )
+
+
+def _check_claim(claim: store_pb2.ClaimRequest) -> None:
+    check_queue(claim.prefix)
+    if not claim.lease or claim.count + claim.ahead > CLAIMS_MAX:
+        raise InvalidArgument(f"raftkv: a claim needs the ID of a lease, and takes at most {CLAIMS_MAX} jobs")
+    size = sum(map(len, (claim.token, claim.first_notes, *claim.stop_words)))
+    if size > 1024 or max(len(claim.finishes), len(claim.stop_words)) > 4:
+        raise InvalidArgument("raftkv: a claim has at most 4 keys to finish, 4 stop words, and 1024 bytes of texts")
+    if claim.finishes and claim.first_notes:  # One revision must not both delete and put a key.
+        raise InvalidArgument("raftkv: a claim cannot both finish a job and write notes")
 
 
 @dataclass(slots=True)

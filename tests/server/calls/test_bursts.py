@@ -52,6 +52,7 @@ REQUESTS: Final[dict[str, list[Message]]] = {
     "Cluster/MemberAdd": [rpc_pb2.MemberAddRequest(peerURLs=["http://127.0.0.1:1"], isLearner=True)],
     "Lock/Lock": [lock_pb2.LockRequest(name=b"lock")],
     "Election/Campaign": [election_pb2.CampaignRequest(name=b"election", value=VALUE)],
+    "Store/WaitForJobs": [store_pb2.WaitForJobsRequest(prefix=b"queue/", wait_ms=wait_ms) for wait_ms in (0, 60_000)],
     "Store/Batches": [
         store_pb2.NumberedRequest(
             number=1,

@@ -45,6 +45,7 @@ REQUESTS: dict[str, Message] = {
     "Election/Resign": election_pb2.ResignRequest(leader=election_pb2.LeaderKey(key=KEY)),
     "Election/Leader": election_pb2.LeaderRequest(name=b"bob"),
     "Election/Observe": election_pb2.LeaderRequest(name=b"bob"),
+    "Store/WaitForJobs": store_pb2.WaitForJobsRequest(prefix=b"bob/"),
     "Flight/Record": flight_pb2.RecordRequest(bytes_max=100),
     "Drill/Break": drill_pb2.BreakRequest(),
 }

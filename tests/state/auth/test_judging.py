@@ -124,3 +124,21 @@ def test_a_lock_needs_the_permissions_for_its_queue_and_its_lease(table: UserTab
         assert may(table, Command(lock={"prefix": b"p/", "lease": 8, "leaves": leaves}))
         assert not may(table, Command(lock={"prefix": b"p/", "lease": 7, "leaves": leaves}))
         assert not may(table, Command(lock={"prefix": b"q/", "lease": 8, "leaves": leaves}))
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_allowed"),
+    [
+        ({"finishes": [b"taken/a", b"jobs/a"]}, True),
+        ({"finishes": [b"taken/a", b"failed/a"]}, False),
+        ({"first_notes": b"{}"}, False),
+        ({"lease": 7}, False),
+        ({"prefix": b"q/read/"}, False),
+        ({"prefix": b"write/"}, False),
+    ],
+)
+def test_a_claim_needs_the_permissions_for_all_keys_that_it_might_read_or_change(fields, is_allowed):
+    writes = [(name + b"/", name + b"0", WRITE) for name in (b"q/jobs", b"q/taken", b"write")]
+    table = table_of([*switching_on(), *user_with("u", (b"q/", b"q0", READ), *writes)])
+
+    assert may(table, Command(claim={"prefix": b"q/", "lease": 9, **fields})) is is_allowed
