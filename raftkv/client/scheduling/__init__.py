@@ -1,4 +1,4 @@
-"""Coordinates several processes with leadership, periodic jobs, semaphores and job queues. This package uses only keys,
+"""Coordinates several processes with leadership, periodic jobs, semaphores and job queues. This package needs only keys,
 leases and transactions, so it also works with etcd.
 
 | module | method | guaranteed, whichever processes die | not guaranteed |

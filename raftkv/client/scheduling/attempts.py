@@ -79,6 +79,9 @@ class AttemptRules:
         limit_s = checked_time_limit(time_limit)
         return AttemptRules(attempts, tuple(seconds_of("a pause", pause) for pause in given), limit_s)
 
+    def is_used_up(self, attempts_used: int) -> bool:
+        return attempts_used >= self.attempts
+
     def pause_after(self, failures: int) -> float:
         return self.pauses_s[min(max(1, failures), len(self.pauses_s)) - 1]
 

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import math
+import secrets
 import time
 import traceback
+import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
@@ -25,7 +28,16 @@ from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, id_of
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import Sender
 from raftkv.client.values import KeyValue, PutResult, RangeResult, TxnResult
-from raftkv.errors import Compacted, InvalidArgument, LeaseLost, NotFound, Outcome, ResourceExhausted
+from raftkv.errors import (
+    Cancelled,
+    Compacted,
+    InvalidArgument,
+    LeaseLost,
+    NotFound,
+    Outcome,
+    RequestError,
+    ResourceExhausted,
+)
 from raftkv.pb import key_queue_requests, rpc_pb2
 
 T = TypeVar("T")
@@ -50,13 +62,22 @@ class QueueRequests:
         self.home = sender.home
         self.store = store
         self._expiry = sender.expiry
+        self._id = secrets.token_hex(6)
+        self._tokens = itertools.count()
+
+    def worker_name(self) -> bytes:
+        return f"{this_process()} {self._id}".encode()
+
+    def new_token(self) -> bytes:
+        """Return the value for the claims of one request. Thread-safe."""
+        return b"%b.%x" % (self.worker_name(), next(self._tokens))
 
     async def transact(self, request: rpc_pb2.TxnRequest) -> TxnResult:
         request.usesReserve = True
-        return await self._send(lambda: calls.txn(request))
+        return await self.send(lambda: calls.txn(request))
 
     async def get(self, key: bytes) -> KeyValue | None:
-        return await self._send(lambda: calls.get(key))
+        return await self.send(lambda: calls.get(key))
 
     async def claim(self, bids: list[Bid]) -> list[Claim]:
         """Send bids, and return the claims of those that have succeeded."""
@@ -115,6 +136,14 @@ class QueueRequests:
                 if not self._expiry.forget(error):
                     raise
 
+    async def give_up(self, job: StoredJob, rules: AttemptRules) -> None:
+        """Move a job that has no attempts left to the failed jobs, instead of beginning it."""
+        item = await self.get(job.item.key)
+        if item is not None and item.mod_revision == job.item.mod_revision:
+            notes = replace(job.notes, failed_ns=job.notes.failed_ns or time.time_ns(), due_ns=0)
+            if await self.set_aside(StoredJob(job.key, item, notes), notes) and rules.on_abandoned:
+                rules.on_abandoned(job.id)
+
     async def set_aside(self, job: StoredJob, notes: Notes) -> bool:
         """Move a job to the failed jobs. Returns False if another worker has taken or finished it in the meantime."""
         # A nested transaction could choose the name, but would contain the value twice, and might be too large.
@@ -131,7 +160,7 @@ class QueueRequests:
                 return True
         return False
 
-    async def _send(self, make: Callable[[], Operation[T]]) -> T:
+    async def send(self, make: Callable[[], Operation[T]]) -> T:
         return await retried_while_busy(lambda: repeated(self.home, make, math.inf, logger=log))
 
 
@@ -156,6 +185,13 @@ class Bid:
     is_alone: bool
 
 
+class Ticket:
+    """Belongs to a call that takes a job, and then to the job's object. Once it is freed, nothing can end the job."""
+
+    is_void = False
+    """Whether the call has failed. Its traceback can keep the ticket alive."""
+
+
 class Claim:
     """A successful bid. It is also the `Validity` of the job. Its coroutines must run on the client's event loop.
 
@@ -163,6 +199,11 @@ class Claim:
         began_at: time at which the job was passed to the program; None before that.
         is_ending: whether a request that finishes or returns the job was sent, and has not failed.
         is_ended: whether the worker has finished the job, or has decided to return it.
+        is_settled: whether this has reached the store, or was refused.
+        is_delivered: whether the call that took the job has returned it to the program.
+        kept: the ticket, while the job belongs to the program even without a reference: outside a `with` block.
+        is_left: whether the job's block has ended without ending the job.
+        leftover: what must still be sent for a job that the program has abandoned.
         is_timed_out: whether the time limit has ended the attempt.
         is_on_thread: whether a thread runs the job, so that the time limit cannot interrupt it.
     """
@@ -175,12 +216,17 @@ class Claim:
         self.began_at: float | None = None
         self.is_ending = self.is_ended = self.is_timed_out = self.is_on_thread = False
         self._requests = requests
-        self._is_deleted = self._is_withdrawn = False
+        self.is_settled = self.is_delivered = self.is_left = self._is_deleted = self._is_sending = False
+        self._ending: Callable[[], Awaitable[None]] | None = None
+        self.kept: Ticket | None = None
+        self.leftover: Callable[[], Awaitable[None]] | None = None
+        self._holder: dict[None, weakref.ref[Ticket] | None] = {}
+        """The ticket, or None after a withdrawal. `setdefault` decides between threads in one step."""
         self._listeners: set[Callable[[], None]] = set()
 
     @property
     def is_last(self) -> bool:
-        return self.job.attempts_used >= self.bid.rules.attempts
+        return self.bid.rules.is_used_up(self.job.attempts_used)
 
     @property
     def is_over(self) -> bool:
@@ -210,12 +256,53 @@ class Claim:
             why = "it has exceeded its time limit" if self.is_timed_out else "its claim was deleted"
             raise LeaseLost(f"job {self.job.id} no longer belongs to this worker: {why}")
 
+    def begin(self, ticket: Ticket) -> bool:
+        """Returns False if the job was withdrawn."""
+        if self._holder.setdefault(None, weakref.ref(ticket)) is None:
+            return False
+        self.began_at = time.monotonic()
+        return True
+
+    def offer_again(self) -> None:
+        self.began_at = None
+        self._holder.clear()
+        self.bid.ready.appendleft(self)
+
     def withdraw(self) -> bool:
-        """Prevent the job from beginning. Returns False if a thread has just taken it."""
-        with contextlib.suppress(ValueError):
+        """Prevent the job from beginning. Returns False if a thread has taken it."""
+        if self._holder.setdefault(None, None) is not None:
+            return False
+        with contextlib.suppress(ValueError, IndexError):  # `begin` refuses it anyway.
             self.bid.ready.remove(self)
-            self._is_withdrawn = True
-        return self._is_withdrawn
+        return True
+
+    def leave(self, work: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Let the event loop end the job, by default with `give_back`. Safe on any thread, also in a finalizer."""
+        self._ending = self._ending or work
+        self.is_left = True
+
+    async def end_with(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Send the end of the attempt. If a fork interrupts this, the next event loop repeats it."""
+        self._is_sending = True
+        try:
+            await work()
+            self.is_settled = True
+        except RequestError as error:
+            self.is_settled = not isinstance(error, Cancelled)
+            raise
+        finally:
+            self._is_sending = False
+            self.leave(work)
+
+    def notice_abandoned(self) -> bool:
+        """Return True once, and set `leftover`, when the program can no longer end the job."""
+        holder = self._holder.get(None)
+        is_gone = self.is_left or (holder is not None and ((ticket := holder()) is None or ticket.is_void))
+        if not is_gone or self.leftover or self.is_settled or self.is_timed_out or self._is_sending:
+            return False
+        self.is_ending = self.is_ended = True
+        self.leftover = self._ending or self.give_back
+        return True
 
     def mark_deleted(self) -> None:
         self._is_deleted = True
@@ -265,7 +352,7 @@ class Claim:
     async def give_back(self) -> None:
         """Return a job that has not failed. This does not use up an attempt."""
         job, requests, notes = self.job, self._requests, self.job.ended()
-        if self.began_at is None:
+        if not self.is_delivered:
             notes = replace(notes, earlier=notes.earlier - 1)
         else:
             notes = replace(notes, excused=notes.excused + 1)

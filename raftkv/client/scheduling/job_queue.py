@@ -4,25 +4,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, Duration, seconds_of
+from raftkv.client.scheduling.claims import Ticket
+from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
 from raftkv.client.scheduling.jobs import AsyncJob, Job
-from raftkv.client.scheduling.worker import Dispatcher, Worker
+from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.transaction import TxnOperation
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
+
+J = TypeVar("J", AsyncJob, Job)
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
 
@@ -58,12 +63,17 @@ class Jobs:
         sender, worker = self._client.sender, self._worker
         if is_loop and worker.is_stopped:
             return None
-        claim = worker.begin_next()
-        if claim is None:
-            claim = await sender.run(
-                lambda _: self._dispatcher().take(worker, timeout, is_loop=is_loop), is_repeatable=True
+        ticket = Ticket()
+        try:
+            claim = worker.begin_next(ticket) or await sender.run(
+                lambda _: self._dispatcher().take(worker, ticket, timeout, is_loop=is_loop), is_repeatable=True
             )
-        return None if claim is None else (self._client, self._store, worker, claim)
+        except BaseException as error:
+            ticket.is_void = True
+            if self._shared is not None and isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit):
+                await self._shared.settle(sender)
+            raise
+        return None if claim is None else (self._client, self._store, worker, claim, ticket, self._shared)
 
     def _dispatcher(self) -> Dispatcher:
         """Return the client's dispatcher for this queue. Call this method on the client's event loop."""
@@ -147,7 +157,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         Raises:
             DeadlineExceeded: there was no job in time.
         """
-        return AsyncJob(*await self._get(timeout), self._dispatcher().finisher)
+        return _delivered(AsyncJob, await self._get(timeout))
 
     async def count(self, *, timeout: float | None = None) -> int:
         """Return the number of jobs that are waiting, delayed or running."""
@@ -200,7 +210,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
     async def __anext__(self) -> AsyncJob:
         if (job := await self._take(None, is_loop=True)) is None:
             raise StopAsyncIteration
-        return AsyncJob(*job, self._dispatcher().finisher)
+        return _delivered(AsyncJob, job)
 
 
 class JobQueue(Jobs, Iterator[Job]):
@@ -216,7 +226,7 @@ class JobQueue(Jobs, Iterator[Job]):
 
     @described_by(AsyncJobQueue.get)
     def get(self, *, timeout: float | None = None) -> Job:
-        return Job(*finished(self._get(timeout)))
+        return _delivered(Job, finished(self._get(timeout)))
 
     @described_by(AsyncJobQueue.jobs)
     def jobs(self, state: JobState | None = None, *, timeout: float | None = None) -> Iterator[JobInfo]:
@@ -232,7 +242,14 @@ class JobQueue(Jobs, Iterator[Job]):
     def __next__(self) -> Job:
         if (job := finished(self._take(None, is_loop=True))) is None:
             raise StopIteration
-        return Job(*job)
+        return _delivered(Job, job)
+
+
+def _delivered(kind: type[J], arguments: tuple[Any, ...]) -> J:
+    """Create a job. Up to the last step, an interrupt returns it to the queue."""
+    job, (*_, claim, ticket, _) = kind(*arguments), arguments
+    claim.kept, claim.is_delivered = ticket, True
+    return job
 
 
 def _due_ns(delay: Duration | None, at: datetime | None) -> int:

@@ -1,4 +1,5 @@
-"""Finds the free jobs of a queue, and moves delayed jobs to the waiting ones when they are due.
+"""Finds the free jobs of a queue, and moves delayed jobs to the waiting ones when they are due. A store that hands
+out jobs (`job_orders`) needs the search only for those that have lost their workers.
 
 While the queue has a backlog, the search reads it in pages. When no job is free, it watches the queue instead, and
 takes new jobs from the events without another read.
@@ -61,6 +62,7 @@ class JobSearch:
         self._store = requests.store
         self._free: dict[bytes, StoredJob] = {}
         self._events: AsyncWatch | None = None
+        self._revision = 0
         self._start = b""
         self._end: bytes | None = None
         """The KEYs between which the next read looks first."""
@@ -77,10 +79,37 @@ class JobSearch:
             had_claims = self.has_claims
             if self._events is not None:
                 await self._follow(self._events)
-            elif len(self._free) < min(wanted, self.backlog) or not self._free or time.monotonic() > self._fresh_until:
-                await self._read(wanted)
+            elif not await self.look(wanted):
+                self._events = watch_from(self._requests.home, self._revision + 1, prefix=self._store.prefix)
             if self._free or (self.has_claims and not had_claims):
                 return bool(self._free)
+
+    async def look(self, wanted: int) -> bool:
+        """Return whether a job is free, without waiting for one."""
+        if len(self._free) < min(wanted, self.backlog) or not self._free or time.monotonic() > self._fresh_until:
+            await self._read(wanted)
+        return bool(self._free)
+
+    def has_abandoned_next(self) -> bool:
+        """Return whether the oldest job that was found has lost its worker."""
+        return any(job.notes.has_died for job in islice(self._free.values(), 1))
+
+    async def start_over(self) -> None:
+        """Forget all that was found, so that the next read begins at the oldest job."""
+        self._free, self._start, self._end = {}, b"", None
+        await self.stop_watching()
+
+    def tidy_in_s(self) -> float:
+        return self._ids_swept_until - time.monotonic()
+
+    async def tidy(self) -> None:
+        """Delete IDs and notes that an old worker has left behind. A search does so on its way."""
+        if not (await self._page(b"", None, PAGE_MIN)).orphans:  # Otherwise, the next step continues.
+            await self._sweep_ids()
+
+    async def promote_due(self) -> int:
+        """Move a page of due jobs to the waiting ones, and return their number. A search does so on its way."""
+        return await self._promote((await self._page(b"", b"\0", 1)).due)
 
     def choose(self, count: int) -> list[StoredJob]:
         """Return up to `count` free jobs. They stay on the list until `forget` is called."""
@@ -114,7 +143,7 @@ class JobSearch:
             await events.close()
 
     async def _read(self, wanted: int) -> None:
-        """Read the next free jobs, or begin to watch the queue if there are none."""
+        """Read the next free jobs."""
         passed_over, self._free = self._free, {}
         if time.monotonic() >= self._ids_swept_until:
             await self._sweep_ids()
@@ -137,8 +166,7 @@ class JobSearch:
         self._fresh_until = time.monotonic() + FRESH_S
         self.backlog = page.free_count if page.free else 0
         self.has_claims = page.has_claims
-        if not page.free:
-            self._events = watch_from(self._requests.home, page.revision + 1, prefix=self._store.prefix)
+        self._revision = page.revision
 
     async def _scan(self, start: bytes, limit: int) -> Page:
         """Return the first page from `start` on that has free jobs; if there is none, the first page."""
@@ -172,7 +200,7 @@ class JobSearch:
         if not any(isinstance(sweep, TxnResult) and sweep.succeeded for sweep in sweeps):
             self._ids_swept_until = time.monotonic() + ID_SWEEP_S
 
-    async def _promote(self, delayed: list[tuple[int, bytes]]) -> None:
+    async def _promote(self, delayed: list[tuple[int, bytes]]) -> int:
         now_ns = time.time_ns()
         due = [(due_ns, key) for due_ns, key in delayed if due_ns <= now_ns]
         await asyncio.gather(*(self._requests.promote(*one) for one in due))
@@ -181,6 +209,7 @@ class JobSearch:
             self._due_ns = delayed[len(due)][0]
         else:
             self._due_ns = now_ns if due else now_ns + LOOKAHEAD_NS // 2
+        return len(due)
 
     async def _follow(self, events: AsyncWatch) -> None:
         """Update the free jobs from the watch. If its events are not enough for this, end the watch."""

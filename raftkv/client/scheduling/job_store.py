@@ -33,6 +33,7 @@ from raftkv.client.transaction import TxnBuilder, TxnOperation
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
 from raftkv.errors import ConfigError
 from raftkv.pb import key_queue_requests as requests
+from raftkv.pb.job_keys import DUE, JOBS, NOTES, TAKEN
 from raftkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 
 DIED: Final = "the worker died or lost its lease, or ended without finishing the job"
@@ -85,6 +86,8 @@ class Notes:
 
 _DEFAULTS: Final = {field.name: field.default for field in fields(Notes)}
 NO_NOTES: Final = Notes()
+STOP_WORDS: Final = (b'"has_died":', b'"begun_by":')
+"""A free job with one of these in its notes has lost a worker."""
 
 
 @dataclass(slots=True)
@@ -153,11 +156,11 @@ class JobStore:
         self.label = self.name.decode(errors="backslashreplace")
         """The name for messages."""
         self.prefix = self.name + b"/"
-        self.jobs = self.prefix + b"jobs/"
-        self.taken = self.prefix + b"taken/"
-        self.notes = self.prefix + b"jobs.notes/"
+        self.jobs = self.prefix + JOBS
+        self.taken = self.prefix + TAKEN
+        self.notes = self.prefix + NOTES
         self.delayed = self.prefix + b"jobs.delayed/"
-        self.due = self.prefix + b"jobs.due/"
+        self.due = self.prefix + DUE
         self.ids = self.prefix + b"jobs.ids/"
         self.failed = self.prefix + b"failed/"
         self.failed_notes = self.prefix + b"failed.notes/"
@@ -237,6 +240,10 @@ class JobStore:
         due_time, _, key = due_key[len(self.due) :].partition(b"/")
         return int(due_time, 16), key
 
+    def read(self, key: bytes) -> TxnRequest:
+        """Read a job and its notes."""
+        return TxnRequest(success=[_get(self.jobs + key), _get(self.notes + key)])
+
     def sweep(self, orphan: bytes) -> TxnRequest:
         """Delete notes whose job does not exist."""
         return TxnRequest(compare=[_missing(self.jobs + orphan)], success=[_delete(self.notes + orphan)])
@@ -292,6 +299,11 @@ class JobStore:
             claim.key, claim.value, claim.lease = self.taken + job.key, token, lease
         return request
 
+    def write_notes(self, job: StoredJob) -> TxnRequest:
+        """Store the notes of a job, if its claim has not changed."""
+        is_held = Compare(key=self.taken + job.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
+        return TxnRequest(compare=[is_held], success=[_put(self.notes + job.key, bytes(job.notes))])
+
     def undo_claim(self, job: StoredJob, token: bytes) -> RequestOp:
         """Return the job of a `claim` that might have succeeded. Its lease might have been revoked in the meantime."""
         claim, version = self.taken + job.key, job.item.version + 1
@@ -333,6 +345,11 @@ class JobStore:
             self._add_finishing(request, job)
             request.success.extend(self._free_id(job.key))
         return request
+
+    def finished_names(self, job: StoredJob) -> list[bytes]:
+        """Return the keys that `finish_all` deletes, as `ClaimRequest.finishes`."""
+        names = [area + job.key for area in ((TAKEN, JOBS) if job.notes is NO_NOTES else (TAKEN, JOBS, NOTES))]
+        return names + [one.request_delete_range.key[len(self.prefix) :] for one in self._free_id(job.key)]
 
     def release(self, job: StoredJob, notes: Notes) -> TxnRequest:
         """Delete the claim on a job, unless another worker has claimed the job since."""

@@ -24,11 +24,12 @@ from raftkv.client.scheduling.attempts import (
     retried_while_busy,
     seconds_of,
 )
-from raftkv.client.scheduling.claims import Claim
-from raftkv.client.scheduling.finisher import Finisher
+from raftkv.client.scheduling.claims import Claim, Ticket
+from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_store import JobStore, ranges_in
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient
+from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, finished
 from raftkv.client.transacting import commit, too_small
@@ -53,7 +54,13 @@ class TakenJob:
     """
 
     def __init__(
-        self, client: SendingClient, store: JobStore, worker: Worker, claim: Claim, finisher: Finisher | None = None
+        self,
+        client: SendingClient,
+        store: JobStore,
+        worker: Worker,
+        claim: Claim,
+        ticket: Ticket,
+        dispatcher: Dispatcher,
     ) -> None:
         self.id = claim.job.id
         self.attempt = claim.job.attempts
@@ -63,7 +70,8 @@ class TakenJob:
         self._store = store
         self._worker = worker
         self._claim = claim
-        self._finisher = finisher
+        self._ticket = ticket
+        self._dispatcher = dispatcher
         self._entered_by = os.getpid()
         """The process that has entered the `with` block. A child forked within the block must not end the job."""
 
@@ -105,10 +113,13 @@ class TakenJob:
         if claim.is_ended:
             why = "has exceeded its time limit" if claim.is_timed_out else "was already finished or returned"
             raise LeaseLost(f"{self!r} {why}: nothing was written")
-        claim.is_ending = True
+        work_s = time.monotonic() - (claim.began_at or 0.0)
+        self._worker.note_work(work_s, has_writes=bool(writes) or timeout is not None)
         try:
+            claim.is_ending = True
             is_done = await (self._commit_patiently(writes) if timeout is None else self._commit_any(writes, timeout))
             claim.is_ended |= is_done
+            claim.is_settled |= is_done
         finally:
             claim.is_ending = claim.is_ended
         if not is_done:
@@ -126,8 +137,7 @@ class TakenJob:
 
         async def send() -> bool:
             try:
-                finisher = None if writes else self._finisher
-                is_done = finisher is not None and await finisher.finish(self._claim.job)
+                is_done = not writes and not doubts and await self._commit_with_others()
                 return is_done or await self._commit_any(writes, DONE_ATTEMPT_S)
             except RequestError as error:
                 if error.outcome is Outcome.UNKNOWN:
@@ -142,6 +152,13 @@ class TakenJob:
         if doubts and not is_done:
             raise doubts[0]
         return is_done
+
+    async def _commit_with_others(self) -> bool:
+        """Finish the job in one request with other jobs, or with the next claim. Returns False if nothing was written."""
+        claim, dispatcher = self._claim, self._dispatcher
+        if not claim.is_on_thread and await dispatcher.finisher.finish(claim.job):
+            return True
+        return await dispatcher.finish_and_claim(claim, self._worker, self._client.sender, DONE_ATTEMPT_S)
 
     async def _commit_any(self, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
         """Finish the job with its claim, or without it if the lease has expired, for example in an outage. If no other
@@ -168,7 +185,12 @@ class TakenJob:
         seconds = sender.seconds(timeout)
         if not claim.is_ended:
             claim.is_ending, claim.is_ended = not claim.is_over, True
-            await sender.run(lambda _: to_its_end(sender.home, work, patience_s=seconds))
+            await sender.run(lambda _: to_its_end(sender.home, partial(claim.end_with, work), patience_s=seconds))
+
+    async def _stop(self) -> None:
+        """Return the job after an orderly stop, and those that an interrupted `done` has claimed."""
+        await self._return(self._claim.give_back)  # This does nothing if the interrupted request has succeeded.
+        await self._dispatcher.settle(self._client.sender)
 
     async def _end(self, error: BaseException | None) -> bool:
         """End a `with` block: complete the job, or return it to the queue after an exception. Returns True if the
@@ -183,11 +205,11 @@ class TakenJob:
             except RequestError as failure:
                 if is_outage(failure):
                     log.warning("%r has succeeded, but the store's confirmation was lost: %s", self, failure)
-                    claim.is_ending = claim.is_ended = True
+                    claim.is_ending = claim.is_ended = claim.is_settled = True
                     return False
                 error = failure
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
-                await self._return(claim.give_back)  # This does nothing if the interrupted request has succeeded.
+                await self._stop()
                 raise
         if error is None or (claim.is_ended and not claim.is_timed_out):
             return False
@@ -197,7 +219,10 @@ class TakenJob:
             log.error("%r has failed%s", self, " after its time limit" if claim.is_timed_out else "", exc_info=error)
             await self._return(partial(claim.fail, error))
             return True
-        await self._return(claim.give_back if is_orderly(error) else partial(claim.fail, error, pause_s=0))
+        if isinstance(error, GeneratorExit):  # A finalizer must not wait.
+            claim.leave(partial(claim.fail, repr(error), pause_s=0))
+        else:
+            await (self._stop() if is_orderly(error) else self._return(partial(claim.fail, error, pause_s=0)))
         return False
 
     __reduce__ = stays_here
@@ -277,6 +302,7 @@ class AsyncJob(TakenJob):
         await self._return(partial(self._claim.fail, reason, pause_s=pause_s, retry=retry), timeout)
 
     async def __aenter__(self) -> Self:
+        self._claim.kept = None
         self._entered_by = os.getpid()
         if (left_s := self._claim.time_left_s) is not None:
             self._limit = await asyncio.timeout(left_s).__aenter__()
@@ -318,9 +344,12 @@ class Job(TakenJob):
     fail = blocking(AsyncJob.fail)
 
     def __enter__(self) -> Self:
+        if_interrupted(self, self._claim.leave)
+        self._claim.kept = None
         self._entered_by = os.getpid()
         return self
 
+    @guarded
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:

@@ -12,19 +12,20 @@ from __future__ import annotations
 import asyncio
 import time
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
-from raftkv.client.operation import RANGE, STATUS
+from raftkv.client.operation import RANGE, STATUS, Kind
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.outcomes import CallFailed
+from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.client.transport.pool import Pool
 from raftkv.client.transport.silence import DOUBLINGS_MAX
 from raftkv.client.watches.watch_stream import WatchStream
 from raftkv.errors import COMPACTED, Code, Outcome
+from raftkv.net.grpc_messages import RESUMES_HEADER
 from raftkv.pb import paths, rpc_pb2
 
-REQUIRE_LEADER: Final = (("hasleader", "true"),)
-"""With this header, a server without a leader ends the stream, and its watches continue at another server."""
+REQUIRE_LEADER: Final = (("hasleader", "true"), (RESUMES_HEADER, "true"))
+"""With these headers, a server that cannot serve ends the stream, and its watches continue at another server."""
 FINAL: Final = frozenset(
     {Code.UNIMPLEMENTED, Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT, Code.RESOURCE_EXHAUSTED}
 )
@@ -58,6 +59,9 @@ class WatchPool:
         self._moving: dict[WatchStream, asyncio.Task[None]] = {}
         self._expected: tuple[Connection, float, asyncio.TimerHandle] | None = None
         """Where and when a request was sent, and the timer that checks for a response."""
+        self._waits: dict[asyncio.Timeout, Connection] = {}
+        self._waited_on: set[Connection] = set()
+        """The connections of the waits that have ended since the last check. Successive short ones need checks, too."""
         self._moves = 0
         self._trouble = ""
         self.is_closed = False
@@ -98,6 +102,39 @@ class WatchPool:
                     self._trouble = ""
                     return stream
 
+    async def wait(self, kind: Kind, request: bytes, timeout: float) -> Any:
+        """Make a call that waits at its server. Like a watch, it ends if this server stops answering other requests.
+
+        Raises:
+            CallFailed: there is no response. If the failure is transient, the next call goes to another endpoint.
+        """
+        connection = await self.connection()
+        connection.unary_calls_in_flight += 1
+        self._start_looking()
+        ending = asyncio.timeout(None)
+        try:
+            async with ending:
+                self._waits[ending] = connection
+                return await connection.call_unary(kind, request, timeout)
+        except TimeoutError:
+            self._pool.drop(connection)
+            raise CallFailed(Failure(Code.UNAVAILABLE, "the server does not answer", Outcome.UNKNOWN)) from None
+        except CallFailed as failed:
+            if failed.failure.is_transient and not self.is_closed:
+                self._pool.drop(connection)
+            raise
+        finally:
+            del self._waits[ending]
+            self._waited_on.add(connection)
+            connection.unary_calls_in_flight -= 1
+            if not self.is_closed:
+                self._pool.landed(connection)
+
+    def _end_waits(self, address: str) -> None:
+        for ending, connection in self._waits.items():
+            if connection.address == address and not ending.expired():
+                ending.reschedule(0)
+
     async def _connected(self) -> Connection:
         while True:
             current = self._pool.current
@@ -134,6 +171,7 @@ class WatchPool:
         current = self._pool.current
         if current is not None and current.address == address:
             self._pool.drop(current)
+        self._end_waits(address)
         for stream in [stream for stream in self._streams if stream.connection.address == address]:
             if stream not in self._moving and not self.is_closed:
                 self._moving[stream] = asyncio.create_task(self._move(stream))
@@ -159,7 +197,7 @@ class WatchPool:
         self._expected = None
         if connection.answered_at >= asked_at:
             self._moves = 0
-        elif connection is self._pool.current and self._streams:
+        elif connection is self._pool.current and (self._streams or self._waits or self._waited_on):
             self._moves = min(self._moves + 1, DOUBLINGS_MAX)
             self.suspect(connection.address)
 
@@ -185,24 +223,30 @@ class WatchPool:
     def add(self, watch: OpenWatch) -> None:
         """Register a watch, so that its server is checked, and `close` ends it."""
         self._watches.add(watch)
+        self._start_looking()
+
+    def _start_looking(self) -> None:
         if self._looking is None:
             self._looking = asyncio.get_running_loop().create_task(self._look_for_life())
 
     def discard(self, watch: OpenWatch) -> None:
         """Unregister a watch that has ended."""
         self._watches.discard(watch)
-        if not self._watches and self._looking is not None:
+        if not (self._watches or self._waits) and self._looking is not None:
             self._looking.cancel()
             self._looking = None
 
     async def _look_for_life(self) -> None:
-        """While there are watches, check their servers, and move the watches away from a server that does not respond."""
-        while True:
+        """While there are watches or waits, check their servers, and leave a server that does not respond."""
+        while self._watches or self._waits or self._waited_on:
+            self._waited_on.clear()
             await asyncio.sleep(QUIET_S)
-            followed = {stream.connection for stream in self._streams}
+            followed = {stream.connection for stream in self._streams} | {*self._waits.values()}
+            followed.update(one for one in self._waited_on if not one.retired)
             quiet = [one for one in followed if time.monotonic() - one.answered_at >= QUIET_S]
             if quiet:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
+        self._looking = None
 
     async def _ask(self, connection: Connection) -> None:
         """Check that a server responds, by asking for its status. An error also counts as a response."""
@@ -213,6 +257,7 @@ class WatchPool:
             await connection.call_unary(STATUS, b"", LIFE_S)
         except CallFailed as failed:
             if failed.failure.code is Code.DEADLINE_EXCEEDED:
+                self._end_waits(connection.address)
                 for stream in [stream for stream in self._streams if stream.connection is connection]:
                     stream.abandon("does not answer")
             else:

@@ -120,8 +120,8 @@ def test_the_keys_that_an_old_worker_leaves_behind_block_nothing(kv: raftkv.Clie
     kv.delete(prefix=f"{name}/jobs/")  # As a worker of release 55c204a finishes the job.
 
     queue.put("second", id="sync")
-    with queue.get(timeout=WAIT_S) as job:
-        pass
+    with raftkv.connect(kv.endpoints) as new, new.queue(name).get(timeout=WAIT_S) as job:
+        pass  # A worker tidies up when it starts, and then every 30 seconds.
 
     assert (job.text, job.attempt, kv.count(prefix=name)) == ("second", 1, 0)
 
@@ -550,6 +550,7 @@ async def test_a_loop_over_an_empty_queue_requests_no_lease(
 
     monkeypatch.setattr("raftkv.client.scheduling.worker.Worker.renew_lease", lambda _: stop_at("lease"))
     monkeypatch.setattr("raftkv.client.watches.watching.AsyncWatch.next", lambda _, timeout: stop_at("watch"))
+    monkeypatch.setattr("raftkv.client.watches.watch_pool.WatchPool.wait", lambda *_: stop_at("watch"))
     async with raftkv.aio.connect(node, timeout=WAIT_S) as kv:
         waiting = asyncio.ensure_future(anext(aiter(kv.queue(name))))
         step = await asyncio.wait_for(steps.get(), WAIT_S)

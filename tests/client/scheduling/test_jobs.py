@@ -17,9 +17,9 @@ import raftkv
 import raftkv.aio
 from raftkv.client.operation import TXN, Operation
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX
+from raftkv.client.scheduling.job_orders import CLAIM
 from raftkv.client.transport.engine import Engine
 from raftkv.errors import NO_SPACE, TOO_MANY_REQUESTS
-from raftkv.pb import rpc_pb2
 from tests.support import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
@@ -227,7 +227,7 @@ async def test_a_job_that_was_taken_during_a_fork_is_not_lost(
 
     async def lose_response(engine: Engine, operation: Operation[Any], timeout: float) -> Any:
         response = await perform(engine, operation, timeout)
-        if operation.kind is TXN:
+        if operation.kind in (TXN, CLAIM):
             monkeypatch.setattr(Engine, "perform", perform)
             raise raftkv.Cancelled("the client is closed", outcome=raftkv.Outcome.UNKNOWN)
         return response
@@ -239,7 +239,8 @@ async def test_a_job_that_was_taken_during_a_fork_is_not_lost(
         with pytest.raises(raftkv.Cancelled):
             await queue.get()
 
-        assert (await queue.get(timeout=WAIT_S)).text == "render"
+        job = await queue.get(timeout=WAIT_S)
+        assert (job.text, job.attempt) == ("render", 1)
 
 
 async def test_a_get_with_a_short_timeout_uses_up_no_attempt(
@@ -248,7 +249,7 @@ async def test_a_get_with_a_short_timeout_uses_up_no_attempt(
     perform = Engine.perform
 
     async def claim_slowly(engine: Engine, operation: Operation[Any], timeout: float) -> Any:
-        if operation.kind is TXN and rpc_pb2.TxnRequest.FromString(operation.request).compare:
+        if operation.kind in (TXN, CLAIM):
             await asyncio.sleep(0.3)
         return await perform(engine, operation, timeout)
 
@@ -385,3 +386,64 @@ async def test_a_waiting_worker_gets_a_job_that_returns_while_another_one_is_fin
         await first.done(kv.op.delete(f"{name}/taken/{second.id}"))
 
         assert (await waiting).id == second.id
+
+
+def test_the_job_of_a_block_that_is_never_left_returns_when_it_is_dropped(kv, name):
+    queue = kv.queue(name, ttl=3600, attempts=1)
+    queue.put("render")
+
+    queue.get(timeout=WAIT_S).__enter__()
+    gc.collect()
+
+    assert queue.get(timeout=WAIT_S).attempt == 2
+
+
+async def test_the_job_of_a_coroutine_that_is_closed_in_its_block_returns(endpoint, name):
+    async def work():
+        async with job:
+            await asyncio.sleep(0)
+
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name, ttl=3600)
+        await queue.put("render")
+        job, working = await queue.get(timeout=WAIT_S), work()
+
+        working.send(None)
+        working.close()
+
+        assert (await queue.get(timeout=WAIT_S)).attempt == 2
+
+
+def test_a_get_that_is_interrupted_at_its_last_step_uses_up_no_attempt(kv, name, monkeypatch):
+    queue = kv.queue(name, ttl=3600)
+    queue.put("render")
+
+    with monkeypatch.context() as patch, contextlib.suppress(SystemExit):
+        patch.setattr(raftkv.Job, "__init__", lambda *_: sys.exit())
+        queue.get(timeout=WAIT_S)
+    gc.collect()
+
+    assert queue.get(timeout=WAIT_S).attempt == 1
+
+
+def test_a_worker_with_fewer_attempts_gives_up_a_job_that_has_failed_at_another(kv, name):
+    queue = kv.queue(name, pauses=0)
+    job_id = queue.put("broken")
+    queue.get(timeout=WAIT_S).fail("no route")
+    queue.put("fine")
+
+    assert kv.queue(name, attempts=1).get(timeout=WAIT_S).text == "fine"
+
+    assert [(job.id, job.attempts, job.error) for job in queue.jobs("failed")] == [(job_id, 1, "no route")]
+
+
+def test_a_worker_that_dies_in_the_last_attempt_after_a_failure_is_named(kv, name):
+    job_id = kv.queue(name).put("crash")
+
+    with raftkv.connect(kv.endpoints) as dead:
+        queue = dead.queue(name, attempts=2, pauses=0)
+        queue.get(timeout=WAIT_S).fail()
+        queue.get(timeout=WAIT_S)
+
+    job = kv.queue(name).find(job_id)
+    assert ("died" in job.error, job.worker is None) == (True, False)

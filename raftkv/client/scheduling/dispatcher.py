@@ -1,0 +1,361 @@
+"""Takes jobs from a queue for the threads and tasks of one client.
+
+    get() ─► Worker ─┐                  ┌─ JobOrders: raftkv hands out the oldest free jobs
+    get() ─► Worker ─┼─► Dispatcher ────┤
+    get() ─► Worker ─┘        │         └─ JobSearch: the client finds free jobs, and bids for them
+                              └─► HeldJobs looks after the claims
+
+All workers of a client for the same queue share a `Dispatcher`, so they never compete for a job. It searches with etcd,
+with older releases, and while the oldest free job has lost its worker, because such a job might have to wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
+from raftkv.client.scheduling.finisher import Finisher
+from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
+from raftkv.client.scheduling.job_orders import JobOrders, Order
+from raftkv.client.scheduling.job_search import JobSearch
+from raftkv.client.scheduling.job_store import DUE_PAGE, NO_NOTES, JobStore, StoredJob
+from raftkv.client.scheduling.worker import TICK_S, Worker, bid_for, runs_alone
+from raftkv.client.sending import Sender
+from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.pb.job_keys import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
+
+PROMOTE_S: Final = 1.0
+"""With a backlog, a client moves delayed jobs to the waiting ones at most this often, because all its rivals do so too."""
+
+
+@dataclass(slots=True, eq=False)
+class _Call:
+    """A call that waits for a job.
+
+    Attributes:
+        is_loop: whether the call is a step of `for job in queue`, which `stop` ends.
+        is_overdue: whether the call ends as soon as the claims in flight are answered.
+    """
+
+    worker: Worker
+    ticket: Ticket
+    result: asyncio.Future[Claim | None]
+    is_loop: bool
+    is_overdue: bool = False
+
+
+class Dispatcher:
+    """Claims the jobs of one queue for all workers of a client, on its event loop."""
+
+    def __init__(self, sender: Sender, store: JobStore) -> None:
+        self.finisher = Finisher(sender, store)
+        self._requests = QueueRequests(sender, store)
+        self._home = sender.home
+        self._timeout = sender.timeout
+        self._all = sender.dispatchers
+        self.waits_to_be_alone = False
+        """Whether the next job must run alone. The client's other queues then begin only such jobs."""
+        self._search = JobSearch(self._requests)
+        self._orders = JobOrders(self._requests)
+        self.held = HeldJobs(self._requests, self._orders, self._on_tick)
+        self._batch_size = 4
+        """Number of jobs to claim at once. It follows the size of their values, which the claims return."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._calls: dict[_Call, None] = {}
+        self._serving: asyncio.Task[None] | None = None
+        self._is_ordering = False
+        self._promotes_from = 0.0
+
+    async def take(self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool) -> Claim | None:
+        """Wait for a job, and begin it. Returns None after the timeout, or if the worker's loop was stopped."""
+        self._loop = loop = asyncio.get_running_loop()
+        if is_loop and worker.is_stopped:
+            return None
+        if (claim := worker.begin_next(ticket)) is not None:
+            return claim
+        call = _Call(worker, ticket, loop.create_future(), is_loop)
+        timer = None if timeout is None else loop.call_later(timeout, self._dismiss, call)
+        self._calls[call] = None
+        try:
+            self._start_serving()
+            return await call.result
+        except asyncio.CancelledError:
+            result = call.result
+            if result.done() and not result.cancelled() and not result.exception() and (claim := result.result()):
+                self.held.take_back(claim)
+                self._deliver()
+            raise
+        finally:
+            self._calls.pop(call, None)
+            if timer is not None:
+                timer.cancel()
+            if not self._calls and not self.held.bids and not self._is_ordering and self._serving is not None:
+                self._serving.cancel()
+            del call  # The exception of its future refers to this frame, and would keep the worker alive.
+
+    async def finish_and_claim(self, claim: Claim, worker: Worker, sender: Sender, timeout: float) -> bool:
+        """Finish a job with a request that also claims the next ones, on the job's own thread or task. Returns False if
+        nothing was written, so that the caller must finish the job in the general way.
+        """
+        orders = self._orders
+        has_backlog = orders.is_offered and orders.free_count >= AHEAD_SHARE and not orders.is_held_up
+        if not has_backlog or worker.ready or not worker.wanted_ahead() or self._has_chores() or not is_recent(claim):
+            return False
+        # While this job runs, no other can begin alone. `valuerefs` is safe on any thread.
+        if claim.bid.is_alone or any((queue := one()) and queue.waits_to_be_alone for one in self._all.valuerefs()):
+            return False
+        order = orders.make(worker, claim.bid.lease, count=0, ahead=max(1, worker.ordered_ahead()), ends=claim)
+        try:
+            self.held.orders[order] = None
+            response = await sender.send(order.operation(), timeout)
+            self.held.add(orders.claims_in(order, response), order)
+        except RequestError as error:
+            if error.outcome is not Outcome.NOT_APPLIED:
+                raise
+            self.held.add([], order)
+            return False
+        finally:
+            order.is_in_flight = False
+        return bool(response.revision)
+
+    async def settle(self, sender: Sender) -> None:
+        """Call `HeldJobs.settle` from an interrupted thread or task."""
+        with contextlib.suppress(RequestError):  # The client is closed.
+            await sender.run(lambda _: self.held.settle())
+
+    def wake_stopped(self) -> None:
+        """End the loops of stopped workers. Can be called on any thread, and in a signal handler."""
+        if self._loop is not None:
+            with contextlib.suppress(RuntimeError):  # The event loop is closed, so no call waits.
+                self._loop.call_soon_threadsafe(self._dismiss_stopped)
+
+    def _dismiss_stopped(self) -> None:
+        for call in list(self._calls):
+            if call.is_loop and call.worker.is_stopped:
+                self._dismiss(call)
+
+    def _dismiss(self, call: _Call) -> None:
+        """End a call without a job. If a claim for it is in flight, first wait for the response."""
+        if call.result.done():
+            return
+        if not call.is_overdue and self._is_claiming_for(call.worker):
+            call.is_overdue = True
+            call.result.get_loop().call_later(self._timeout, self._dismiss, call)
+        else:
+            call.result.set_result(None)
+
+    def _is_claiming_for(self, worker: Worker) -> bool:
+        requests = self.held.in_flight() if self._is_ordering else self.held.bids
+        return any(request.ready is worker.ready for request in requests)
+
+    def _waiting(self) -> list[_Call]:
+        return [call for call in self._calls if not call.result.done()]
+
+    def _deliver(self) -> None:
+        for call in self._waiting():
+            claim = call.worker.begin_next(call.ticket)
+            if claim is not None or (call.is_overdue and not self._is_claiming_for(call.worker)):
+                call.result.set_result(claim)
+
+    # Claiming jobs.
+
+    def _start_serving(self) -> None:
+        if self._serving is None or self._serving.get_loop().is_closed():
+            self._serving = self._home.usable().spawn(self._serve())
+            self._serving.add_done_callback(self._served)
+
+    def _served(self, task: asyncio.Task[None]) -> None:
+        """Start a new task for the calls that came too late for this one."""
+        self._serving = None
+        if not task.cancelled() and (bug := task.exception()) is not None:
+            self._fail_calls(bug)
+        elif self._waiting():
+            try:
+                self._start_serving()
+            except Cancelled as error:
+                self._fail_calls(error)
+
+    def _fail_calls(self, error: BaseException) -> None:
+        for call in self._waiting():
+            call.result.set_exception(error)
+
+    def _on_tick(self) -> None:
+        self._deliver()
+        if self.held.bids:
+            self._start_serving()
+
+    async def _serve(self) -> None:
+        try:
+            while self.held.bids or self._waiting():
+                if not self.held.bids:
+                    await self._step()
+                if self.held.bids:
+                    await self._send_bids()
+                    self._deliver()
+        except RequestError as error:
+            self._fail_calls(error)
+        finally:
+            await self._search.stop_watching()
+
+    async def _step(self) -> None:
+        """Take the next step towards claims or bids, in the way that the store and the oldest job allow."""
+        search, orders = self._search, self._orders
+        if not await orders.ask():
+            if search.has_claims:  # The loss of a lease reveals an outage, after which others get `REPORT_S`.
+                await _renew_leases(call.worker for call in self._waiting() if call.is_loop)
+            if await search.wait(len(self._seats())):
+                await self._prepare_bids()
+        elif orders.is_held_up:
+            if await search.look(len(self._seats())):
+                await self._prepare_bids()
+            orders.is_held_up = search.has_abandoned_next()
+        else:
+            await search.start_over()
+            await self._order()
+
+    # Ordering jobs from the store.
+
+    def _has_chores(self) -> bool:
+        return self._search.tidy_in_s() <= 0 or (self._is_due() and time.monotonic() >= self._promotes_from)
+
+    def _is_due(self) -> bool:
+        return 0 < self._orders.due_ns <= time.time_ns()
+
+    async def _order(self) -> None:
+        search, orders = self._search, self._orders
+        if search.tidy_in_s() <= 0:
+            await search.tidy()
+        seats_max = CLAIMS_MAX
+        if not orders.free_count:
+            await orders.wait(len(self._waiting()), search.tidy_in_s())
+            self._promotes_from, seats_max = 0.0, orders.free_count or CLAIMS_MAX
+        if self._is_due() and time.monotonic() >= self._promotes_from:
+            promoted = await search.promote_due()
+            orders.free_count, orders.due_ns = orders.free_count + promoted, 0
+            self._promotes_from = 0.0 if promoted == DUE_PAGE else time.monotonic() + PROMOTE_S
+        if not orders.free_count:
+            return
+        await _renew_leases(call.worker for call in self._waiting()[:seats_max])
+        if any(queue.excludes(is_alone=False) for queue in list(self._all.values())):
+            await asyncio.sleep(TICK_S)
+            return
+        self._deliver()
+        await self._send_orders(Counter(call.worker for call in self._waiting()[:seats_max]))
+        self._deliver()
+
+    async def _send_orders(self, counts: Counter[Worker]) -> None:
+        async def send(order: Order) -> None:
+            try:
+                if (claims := await self._orders.send(order)) is not None:
+                    self.held.add(claims, order)
+            except RequestError as error:
+                if error.outcome is Outcome.NOT_APPLIED:
+                    self.held.add([], order)
+                self._fail_calls(error)
+
+        orders = [
+            self._orders.make(worker, lease, count=count, ahead=min(worker.ordered_ahead(), CLAIMS_MAX - count))
+            for worker, count in counts.items()
+            if (lease := worker.valid_lease()) is not None
+        ]
+        try:
+            self._is_ordering = True
+            self.held.orders.update(dict.fromkeys(orders))
+            self.held.start()
+            await (send(orders[0]) if len(orders) == 1 else asyncio.gather(*map(send, orders)))
+        finally:
+            self._is_ordering = False
+            for order in orders:
+                order.is_in_flight = False
+
+    # Bidding for jobs that the search has found.
+
+    async def _prepare_bids(self) -> None:
+        """Take the next step towards bids: get leases, give up a job, or choose the jobs."""
+        seats = self._seats()
+        if await _renew_leases(worker for worker, _ in seats):
+            return
+        jobs = self._search.choose(len(seats)) if seats else []
+        if jobs and await self._held_back(jobs[0], seats[0][0]):
+            return
+        bids: list[Bid] = []
+        token = self._requests.new_token()
+        for job, (worker, is_ahead) in zip(jobs, seats, strict=False):
+            lease, is_alone = worker.valid_lease(), runs_alone(job, worker.rules)
+            must_wait = worker.awaits_report(job, self._orders.outage_ended_at)
+            is_special = is_alone or must_wait or worker.rules.is_used_up(job.attempts_used)
+            if lease is None or (is_ahead and job.notes is not NO_NOTES) or (bids and is_special):
+                break
+            bids.append(bid_for(job, token, lease, worker.rules, worker.ready, is_ahead=is_ahead))
+            if is_alone:
+                break
+        self._search.forget(bid.job for bid in bids)
+        self.held.bids = bids
+
+    async def _held_back(self, job: StoredJob, worker: Worker) -> bool:
+        """Return False at once if the worker may claim a job now. Otherwise pause, or give the job up."""
+        is_alone, queues = runs_alone(job, worker.rules), list(self._all.values())
+        if worker.awaits_report(job, self._orders.outage_ended_at):
+            await asyncio.sleep(TICK_S)
+        elif worker.rules.is_used_up(job.attempts_used):
+            await self._requests.give_up(job, worker.rules)
+            self._search.forget([job])
+        elif any(queue.excludes(is_alone=is_alone) for queue in queues):
+            self.waits_to_be_alone = is_alone
+            try:
+                await asyncio.sleep(TICK_S)
+            finally:
+                self.waits_to_be_alone = False
+        else:
+            return False
+        return True
+
+    def excludes(self, *, is_alone: bool) -> bool:
+        """Return whether this queue keeps the client from beginning another job, in any of its queues."""
+        return self.held.is_busy() if is_alone else self.waits_to_be_alone or self.held.runs_alone()
+
+    def _seats(self) -> list[tuple[Worker, bool]]:
+        """Return a worker for each job to claim, and whether the job is claimed in advance."""
+        seats = [(call.worker, False) for call in self._waiting()[: self._batch_size]]
+        room = min(self._batch_size - len(seats), self._search.backlog // AHEAD_SHARE)
+        for worker in dict.fromkeys(worker for worker, _ in seats) if room else ():
+            count = min(room, worker.wanted_ahead())
+            seats += [(worker, True)] * count
+            room -= count
+        return seats
+
+    async def _send_bids(self) -> None:
+        self.held.start()
+        try:
+            claims = await self._requests.claim(self.held.bids)
+        except RequestError as error:
+            if error.outcome is Outcome.NOT_APPLIED and not isinstance(error, Cancelled):
+                self.held.bids = []
+            raise
+        if len(claims) == len(self.held.bids):
+            self._search.won()
+        else:
+            self._search.lost()
+        bids, self.held.bids = self.held.bids, []
+        self.held.add(claims)
+        if claims:
+            largest = max(len(claim.job.item.value) for claim in claims)
+            self._batch_size = max(1, min(CLAIMS_MAX, CLAIMED_BYTES // (largest + 1)))
+        self.held.start()
+        if any(bid.lease.validity.is_over for bid in bids):
+            await self._search.stop_watching()  # The job of such a bid is still free, and no event will report it.
+
+
+async def _renew_leases(workers: Iterable[Worker]) -> bool:
+    """Request a lease for each worker that lacks one. Returns False at once if none does."""
+    if without_lease := {worker for worker in workers if worker.valid_lease() is None}:
+        # If a server fails, the next attempt goes to another one.
+        with contextlib.suppress(Unavailable, DeadlineExceeded):
+            await asyncio.gather(*(worker.renew_lease() for worker in without_lease))
+    return bool(without_lease)

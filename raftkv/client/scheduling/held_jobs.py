@@ -1,0 +1,185 @@
+"""Looks after the claims that one client has in a queue, or might have.
+
+A job that runs for long gets a guard. A job returns to the queue if it does not begin in time, or if the program can no
+longer end it. Threads only add entries and set flags, and the event loop polls them, so a short job never wakes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from raftkv.client import calls
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, outwait
+from raftkv.client.operation import Operation
+from raftkv.client.scheduling.attempts import log
+from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
+from raftkv.client.scheduling.job_orders import JobOrders, Order
+from raftkv.client.scheduling.worker import TICK_S
+from raftkv.client.transport.engine import Engine
+from raftkv.errors import Cancelled, RequestError
+from raftkv.pb import rpc_pb2
+
+UNDO_MAX: Final = 90
+"""Maximum number of unused claims that the last transaction of a client returns. Others use up an attempt."""
+ALONE_S: Final = 300.0
+"""A job that has run for this long neither delays a job that must be alone, nor is it left alone any longer."""
+GUARD_AFTER_S: Final = 0.3
+"""Only a job that runs for this long gets a watch of its claim, because a watch costs more than a short job."""
+
+
+class HeldJobs:
+    """A `LoopTask` while it has bids, orders or claims. It calls `on_tick` before each check.
+
+    Attributes:
+        bids: those whose result is unknown. If a fork interrupts them, they are sent again.
+        orders: those whose result is unknown, each with the task that clears the doubt.
+    """
+
+    def __init__(self, requests: QueueRequests, ordering: JobOrders, on_tick: Callable[[], None]) -> None:
+        self.bids: list[Bid] = []
+        self.orders: dict[Order, asyncio.Task[None] | None] = {}
+        self._claims: dict[Claim, asyncio.Task[None] | None] = {}
+        """The claims, each with the task that guards or returns it."""
+        self._requests = requests
+        self._ordering = ordering
+        self._home = requests.home
+        self._on_tick = on_tick
+        self._tending: asyncio.Task[None] | None = None
+
+    def in_flight(self) -> list[Bid | Order]:
+        return [*self.bids, *(order for order in list(self.orders) if order.is_in_flight)]
+
+    def is_busy(self) -> bool:
+        """Return whether a job that must be alone has to wait for this queue."""
+        return bool(self.in_flight()) or any(map(is_recent, list(self._claims)))
+
+    def runs_alone(self) -> bool:
+        is_running = any(claim.bid.is_alone and is_recent(claim) for claim in list(self._claims))
+        return is_running or any(bid.is_alone for bid in self.bids)
+
+    def add(self, claims: list[Claim], order: Order | None = None) -> None:
+        """Offer new claims to their workers. On a thread, an interrupt at any step leaves none unattended."""
+        self._claims.update(dict.fromkeys(claims))
+        if order is not None:
+            self.orders.pop(order, None)
+        for claim in claims:
+            claim.bid.ready.append(claim)
+
+    def take_back(self, claim: Claim) -> None:
+        """Offer a job again, because its call was cancelled before it could return the job."""
+        if claim in self._claims:  # Otherwise, the client is closed.
+            if (guard := self._claims[claim]) is not None:
+                guard.cancel()
+            self._claims[claim] = None
+            claim.offer_again()
+
+    async def settle(self) -> None:
+        """Wait briefly for the results of orders. An interrupted program is about to close its client, which can return
+        only the jobs that it knows.
+        """
+
+        async def until_known() -> None:
+            with contextlib.suppress(TimeoutError, RequestError):  # `clear_doubt` goes on.
+                async with asyncio.timeout(CLEANUP_S):
+                    while any(order.is_in_flight for order in orders):  # noqa: ASYNC110 - threads send orders, too
+                        await asyncio.sleep(0.002)
+                    await asyncio.gather(*(self._ordering.undo(order) for order in orders if order in self.orders))
+
+        if orders := list(self.orders):
+            await outwait(self._home.usable().spawn(until_known()))
+
+    def start(self) -> None:
+        if self._tending is None or self._tending.done():
+            self._home.add(self)
+
+    def use(self, engine: Engine) -> None:
+        if self._tending is None or self._tending.done() or self._tending.get_loop().is_closed():
+            self._tending = engine.spawn(self._tend(engine))
+
+    async def _tend(self, engine: Engine) -> None:
+        with contextlib.suppress(Cancelled):
+            while self.bids or self.orders or self._claims:
+                await asyncio.sleep(TICK_S if self._is_urgent() else GUARD_AFTER_S)
+                self._on_tick()
+                for order, task in self.orders.copy().items():
+                    if not order.is_in_flight and order in self.orders and not _is_running(task):
+                        work = partial(self._ordering.clear_doubt, order)
+                        self.orders[order] = engine.spawn(self._see_through(order, work))
+                for claim, task in self._claims.copy().items():
+                    self._check(claim, task if _is_running(task) else None, engine)
+            self._home.discard(self)
+
+    def _is_urgent(self) -> bool:
+        unguarded = [claim for claim, task in self._claims.copy().items() if task is None]
+        requests = [*self.in_flight(), *(claim.bid for claim in unguarded)]
+        limits_s = (request.rules.time_limit_s or math.inf for request in requests)
+        return any(claim.began_at is None for claim in unguarded) or min(limits_s, default=math.inf) < 2 * GUARD_AFTER_S
+
+    def _check(self, claim: Claim, task: asyncio.Task[None] | None, engine: Engine) -> None:
+        """Start the task that a claim needs, or forget the claim."""
+        if claim.notice_abandoned() and task is not None:
+            task.cancel()
+        elif task is not None:
+            return
+        if claim.is_settled and not claim.is_timed_out:
+            del self._claims[claim]
+        elif (work := claim.leftover or _work_for(claim)) is not None:
+            self._claims[claim] = engine.spawn(self._see_through(claim, work))
+
+    async def _see_through(self, subject: Claim | Order, work: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await work()
+        except Cancelled:
+            return  # The client is closed, or `use` starts this task again after a fork.
+        except RequestError as error:
+            job = f"job {subject.job.id}" if isinstance(subject, Claim) else "a job"
+            log.warning("a request for %s of %r has failed: %s", job, self._requests.store.label, error)
+        if isinstance(subject, Claim):
+            self._claims.pop(subject, None)
+        else:
+            self.orders.pop(subject, None)
+
+    def end_with_client(self) -> Operation[None] | None:
+        """Return the jobs that have not begun, so that they keep their attempts. Warn about unfinished ones."""
+        begun = [claim for claim in list(self._claims) if claim.began_at is not None and claim.is_delivered]
+        if unfinished := [claim.job.id for claim in begun if not claim.is_ending and not claim.is_ended]:
+            log.warning(
+                "the client is closed with unfinished jobs of %r (%d, such as %s), so their attempts have failed; "
+                "finish each job with `with job:`, job.done() or job.fail()",
+                *(self._requests.store.label, len(unfinished), unfinished[0]),
+            )
+        unused = [claim.bid for claim in list(self._claims) if claim.withdraw() or not claim.is_delivered]
+        undo = [self._requests.store.undo_claim(bid.job, bid.token) for bid in (*self.bids, *unused)]
+        self.bids, self.orders, self._claims = [], {}, {}
+        if not undo:
+            return None
+        request = calls.txn(rpc_pb2.TxnRequest(success=undo[:UNDO_MAX], usesReserve=True))
+        return Operation(request.kind, request.request, lambda _: None)
+
+    def leave_to_parent(self) -> None:
+        self.bids, self.orders, self._claims = [], {}, {}
+
+
+def is_recent(claim: Claim) -> bool:
+    """Return whether the worker still has a job, and took it less than `ALONE_S` ago."""
+    return not claim.is_ended and not claim.is_over and time.monotonic() < claim.taken_at + ALONE_S
+
+
+def _is_running(task: asyncio.Task[None] | None) -> bool:
+    """A fork ends all tasks."""
+    return task is not None and not task.done() and not task.get_loop().is_closed()
+
+
+def _work_for(claim: Claim) -> Callable[[], Awaitable[None]] | None:
+    """Return what a job needs now: a guard, or its return because it has not begun in time."""
+    now = time.monotonic()
+    if (began_at := claim.began_at) is None:
+        return claim.give_back if now > claim.taken_at + claim.bid.hold_s and claim.withdraw() else None
+    is_long = now > began_at + min(GUARD_AFTER_S, claim.bid.rules.time_limit_s or GUARD_AFTER_S)
+    return claim.guard if is_long and (claim.is_timed_out or not claim.is_ending) else None
