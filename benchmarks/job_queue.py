@@ -24,6 +24,7 @@ import raftkv.aio
 from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import note, redis_running, running
+from benchmarks.many_workers.table import PARTS, compare
 from raftkv.cli.options import FiniteRange
 
 PROCESSES = 8
@@ -146,20 +147,36 @@ def latencies_ms(pool: ProcessPoolExecutor, endpoints: Sequence[str], rounds: in
 
 
 @benchmark("job_queue")
-@option("--against", type=click.Choice(["huey"]), help="Also measure huey, alternately with raftkv.")
+@option("--against", type=click.Choice(["huey", "rabbitmq"]), help="Also measure huey or, with --many, RabbitMQ.")
+@option("--many", multiple=True, type=click.Choice([*PARTS, "all"]), help="Measure this with many workers instead.")
+@option("--workers", type=click.IntRange(2), default=32, help="Number of workers for --many.")
 @option("--seconds", type=FiniteRange(0.1), default=3, help="Duration of each run, in seconds.")
 @option("--repeats", type=click.IntRange(1), default=3, help="Number of runs, of which the median counts.")
 @option("--waiting", type=click.IntRange(TASKS), default=1000, help="Number of jobs in the queue at first.")
 @option("--finished", type=click.IntRange(0), default=200_000, help="Measure again after this many jobs; 0: do not.")
 @option("--backlog", type=click.IntRange(0), default=1_000_000, help="Measure again with this many more; 0: do not.")
-def main(against: str | None, seconds: float, repeats: int, waiting: int, finished: int, backlog: int) -> Result:
+def main(
+    against: str | None,
+    many: tuple[str, ...],
+    workers: int,
+    seconds: float,
+    repeats: int,
+    waiting: int,
+    finished: int,
+    backlog: int,
+) -> Result:
     """Measure jobs per second, and the time until an idle worker begins a job. The exit status is 1 if the number of
     jobs in the queue is wrong at the end.
 
     \b
     python -m benchmarks.job_queue --against huey
     python -m benchmarks.job_queue --finished 0 --backlog 0
+    python -m benchmarks.job_queue --many all --backlog 200000
     """  # noqa: D301 - click reads the \b
+    if against and (against == "rabbitmq") != bool(many):
+        raise click.UsageError("--against rabbitmq needs --many, and --against huey does not allow it")
+    if many:
+        return compare(PARTS if "all" in many else many, workers, seconds, backlog, with_rabbitmq=bool(against))
     rates: dict[str, list[float]] = {}
 
     def record(name: str, rate: float) -> None:
