@@ -79,6 +79,7 @@ if TYPE_CHECKING:
         Unreachable,
         Unserved,
     )
+    from raftkv.version import __version__ as __version__
 
 __all__ = [
     "Alarm",
@@ -150,6 +151,8 @@ if not TYPE_CHECKING:  # Hide this function from type checkers, which would othe
     def __getattr__(name: str) -> Any:
         if name in _MODULES:
             return import_module(f"raftkv.{name}")
+        if name == "__version__":
+            return import_module("raftkv.version").__version__
         if name in __all__:
             for home in _HOMES:
                 module = import_module(home)

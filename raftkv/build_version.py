@@ -1,8 +1,8 @@
 """Computes the version number of each build, which is higher than the version numbers of all earlier builds.
 
-In `0.5.0.post20261224093000+g1f2e3d4`, the number after `post` is the time of the last commit, and the text after the
+In `0.6.0.post20261224093000+g1f2e3d4`, the number after `post` is the time of the last commit, and the text after the
 plus sign is the hash of that commit. If all builds had the same version, pip would treat an upgrade as already
-installed.
+installed. Only the commit with the tag `v0.6.0` is plain `0.6.0`, because a package index refuses a plus sign.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-RELEASE: Final = "0.5.0"
+RELEASE: Final = "0.6.0"
 
 
 def build_version(package: Path = Path(__file__).parent) -> str:
@@ -35,6 +35,8 @@ def build_version(package: Path = Path(__file__).parent) -> str:
     changed = _git(root, "diff-index", "--name-only", "HEAD", "--", package.name, "pyproject.toml")
     if changed:
         return f"{_numbered(max(time_s + 1, _newest_s(package)))}+g{commit}.changed"
+    if _git(root, "tag", "--points-at", "HEAD", f"v{RELEASE}"):
+        return RELEASE
     return f"{_numbered(time_s)}+g{commit}"
 
 

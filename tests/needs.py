@@ -2,7 +2,7 @@
 
 `make test` uses none of these programs, so its result does not depend on what is installed. A test that needs one is
 marked with `needs`, or uses the fixture `needs_etcd`. Both move it to `make test-long`. There, a missing program skips
-the test, unless the environment variable CI is set, which makes it an error.
+the test, unless the environment variable CI is set, which makes every skip an error.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ PACKAGES = {
     "curl": "Debian: curl",
     "etcd": "Debian: etcd-server",
     "etcdctl": "Debian: etcd-client",
+    "git": "Debian: git",
     "ip": "Debian: iproute2",
     "minio": "conda-forge: minio-server",
     "mkfs.ext4": "Debian: e2fsprogs",
@@ -62,17 +63,25 @@ def require(program: str) -> str:
 
 def missing(reason: str) -> NoReturn:
     """End a test that lacks a program."""
-    if os.environ.get("CI"):
-        pytest.fail(f"{reason}; with CI set, no program may be missing", pytrace=False)
     pytest.skip(reason)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    report = yield
+    if report.skipped and not hasattr(report, "wasxfail") and os.environ.get("CI"):
+        report.outcome = "failed"
+        report.longrepr = f"{report.longrepr[2].removeprefix('Skipped: ')}; with CI set, no test may be skipped"
+    return report
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "needs(*programs): runs programs of other projects; implies `long`")
+    config.addinivalue_line("markers", "before_release: left to `make test-release`; implies `long`")
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
-    if item.get_closest_marker("needs") or "needs_etcd" in item.fixturenames:
+    if any(map(item.get_closest_marker, ("needs", "before_release"))) or "needs_etcd" in item.fixturenames:
         item.add_marker(pytest.mark.long)
 
 

@@ -11,7 +11,11 @@ from pathlib import Path
 import pytest
 from packaging.version import Version
 
-from raftkv.build_version import build_version
+import raftkv
+from raftkv.build_version import RELEASE, build_version
+from tests.needs import needs
+
+pytestmark = needs("git")
 
 ROOT = Path(__file__).parent.parent
 IDENTITY = {"GIT_AUTHOR_NAME": "a", "GIT_AUTHOR_EMAIL": "a@b", "GIT_COMMITTER_NAME": "a", "GIT_COMMITTER_EMAIL": "a@b"}
@@ -59,6 +63,20 @@ def test_a_change_that_is_not_committed_has_a_higher_version(package: Path) -> N
     change(package, "changed")
 
     assert Version(build_version(package)) > Version(before)
+
+
+def test_the_tagged_commit_has_the_plain_version_and_later_builds_sort_after_it(package):
+    git(package.parent, "tag", f"v{RELEASE}")
+    assert build_version(package) == RELEASE
+
+    change(package, "later")
+    assert Version(build_version(package)) > Version(RELEASE)
+    commit(package)
+    assert Version(build_version(package)) > Version(RELEASE)
+
+
+def test_the_package_has_its_version():
+    assert Version(raftkv.__version__).base_version == RELEASE
 
 
 def test_a_shallow_clone_has_the_version_of_the_whole_one(package: Path, tmp_path: Path) -> None:
