@@ -3,24 +3,27 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+DEMO_STAMP := $(VENV)/.installed-demo
 # For two processors: the tests spend a quarter of their time waiting for elections, leases and disks.
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-all hunt coverage sim mutants check format bench figures nemesis year proto lock docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-release test-all hunt coverage sim mutants check format bench figures nemesis year proto lock docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
 
 setup: $(STAMP) ## Create .venv and install raftkv with its pinned dependencies
 
-$(STAMP): requirements.lock pyproject.toml
+$(STAMP): requirements.lock
+$(DEMO_STAMP): requirements-demo.lock
+$(STAMP) $(DEMO_STAMP): pyproject.toml
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	$(BIN)/pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
+	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r $(filter %.lock,$^)
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
-	@touch $@
+	@touch $@ $(DEMO_STAMP)
 
-demo: $(STAMP) ## Kill the leader of a local cluster of three and check that no write is lost
+demo: $(DEMO_STAMP) ## Kill the leader of a local cluster of three and check that no write is lost
 	@$(BIN)/raftkv demo
 
 # The tests start hundreds of processes. Without compiled bytecode each of them would compile all modules again.
@@ -33,7 +36,10 @@ test: compiled ## Test every package and one failover, in about three minutes
 	$(PYTEST) -m "not long" $(ARGS)
 
 test-long: compiled ## Run the other tests, which are slow or need other programs
-	$(PYTEST) -m long $(ARGS)
+	$(PYTEST) -m "long and not before_release" $(ARGS)
+
+test-release: compiled ## Run the tests that CI leaves out, such as mixed clusters with every release
+	$(PYTEST) -m before_release $(ARGS)
 
 test-all: compiled ## Run all tests
 	$(PYTEST) $(ARGS)
@@ -118,8 +124,11 @@ crash-points: $(STAMP) ## Kill a process at each of its disk system calls and op
 proto: $(STAMP) ## Generate raftkv/pb from proto/
 	$(BIN)/python proto/generate.py .
 
-lock: $(STAMP) ## Update the pinned dependencies in requirements.lock
-	$(BIN)/pip-compile --quiet --extra cli --extra server --extra dev --extra docs --generate-hashes --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --output-file requirements.lock pyproject.toml
+PIN := $(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host
+lock: $(STAMP) ## Update the pinned dependencies in requirements.lock, and the part of them that the demo needs
+	$(PIN) --extra cli --extra server --extra dev --extra docs --output-file requirements.lock pyproject.toml
+	cp requirements.lock requirements-demo.lock
+	$(PIN) --extra server --build-deps-for editable --constraint requirements.lock --no-annotate --no-header --output-file requirements-demo.lock pyproject.toml
 
 docs: $(STAMP) ## Build the manual and the API reference in build/site; a broken link is an error
 	$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs/site --doctree-dir build/doctrees . build/site

@@ -24,7 +24,7 @@ def release_environment() -> Iterator[dict[str, str]]:
     with tempfile.TemporaryDirectory(prefix="raftkv-release-") as directory:
         try:
             unpack(LAST_RELEASE, Path(directory))
-        except pytest.fail.Exception as error:
+        except pytest.skip.Exception as error:
             raise click.ClickException(str(error)) from None
         compileall.compile_dir(directory, quiet=2)
         yield os.environ | {"PYTHONPATH": f"{directory}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}

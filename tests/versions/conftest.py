@@ -12,12 +12,12 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION
 from tests.versions.clusters import wait_for_cluster_version
-from tests.versions.releases import RELEASES, ROOT, Release, Version, unpack
+from tests.versions.releases import RELEASES, ROOT, Release, Version, matrix, unpack
 
 StartCluster = Callable[..., LocalCluster]
 
 
-@pytest.fixture(params=RELEASES, ids=str)
+@pytest.fixture(params=matrix(RELEASES), ids=str)
 def release(request: pytest.FixtureRequest) -> Release:
     """Each release in turn. `since` and `before` choose fewer."""
     chosen: Release = request.param

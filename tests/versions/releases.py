@@ -12,6 +12,8 @@ from typing import Final
 
 import pytest
 
+from tests.needs import missing
+
 ROOT: Final = Path(__file__).parents[2]
 PROGRAMS: Final = Path(__file__).with_name("programs")
 
@@ -58,7 +60,12 @@ def _position(name: str) -> int:
 
 
 def _only(releases: tuple[Release, ...]) -> pytest.MarkDecorator:
-    return pytest.mark.parametrize("release", releases, ids=str)
+    return pytest.mark.parametrize("release", matrix(releases), ids=str)
+
+
+def matrix(releases: tuple[Release, ...]) -> list[object]:
+    """Each change is tested with the oldest and the newest of these releases, and a release with all of them."""
+    return [pytest.param(one, marks=[pytest.mark.before_release] if one in releases[1:-1] else []) for one in releases]
 
 
 @dataclass(frozen=True)
@@ -105,15 +112,14 @@ def wait_until_ready(program: subprocess.Popen[str]) -> None:
 
 
 def unpack(release: Release, directory: Path, *, repository: Path = ROOT) -> Version:
-    """Write the package of a release into a directory. The test fails if the repository lacks the commit."""
+    """Write the package of a release into a directory. The test ends if the repository lacks the commit."""
     command = ["git", "-C", str(repository), "archive", release.commit, "raftkv"]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode != 0:
         reason = archive.stderr.decode().partition("\n")[0]
-        pytest.fail(
+        missing(
             f"the release {release} is not in the git history of {repository}: "
-            f"use a full clone, or run `git fetch --unshallow` ({reason})",
-            pytrace=False,
+            f"use a full clone, or run `git fetch --unshallow` ({reason})"
         )
     # The files keep the time of the commit, from which `raftkv.build_version` computes the version number.
     subprocess.run(["tar", "-x", "-C", str(directory)], input=archive.stdout, check=True)

@@ -12,10 +12,10 @@ from tests.versions.releases import RELEASES, unpack
 pytestmark = pytest.mark.long
 
 
-def test_a_release_that_is_missing_from_the_history_fails_with_one_line(tmp_path: Path) -> None:
+def test_a_release_that_is_missing_from_the_history_is_reported_in_one_line(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "--quiet", str(tmp_path)], check=True)
 
-    with pytest.raises(pytest.fail.Exception, match=r"15439ec is not in the git history .* --unshallow") as failure:
+    with pytest.raises(pytest.skip.Exception, match=r"15439ec is not in the git history .* --unshallow") as failure:
         unpack(RELEASES[0], tmp_path, repository=tmp_path)
 
     assert "\n" not in str(failure.value)
