@@ -28,7 +28,7 @@ UPLOAD_TIMEOUT_S: Final = 120.0
 """For a large object. On a slow link, the response follows long after the last byte has gone into the socket's buffer."""
 LARGE_BYTES: Final = 256 << 10
 S3_ATTEMPTS: Final = 7
-"""If one request in 20 fails, one object in 10⁹ fails this often. The pauses add up to about 25 s."""
+"""If one request in 20 fails, one object in 10⁹ fails this often. The pauses add up to about 30 s."""
 OBJECT_BYTES_MAX: Final = 1 << 30
 _OF_ONE_FILE: Final = (errno.EACCES, errno.EPERM, errno.EIO, errno.EISDIR, errno.EBADMSG)
 _S3: Final = re.compile(r"s3://([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(.*))?")

@@ -37,8 +37,13 @@ NO_CREDENTIALS: Final = (
 )
 _NOT_CONNECTED: Final = (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError)
 """The only errors that prove that nothing was sent. An error of TLS or of a proxy can also occur later."""
-_BUSY: Final = (409, 429)
-"""Statuses that botocore does not retry: a concurrent conditional write, and the rate limit of compatible servers."""
+_OF_NETWORK: Final = (exceptions.ConnectionError, exceptions.HTTPClientError)
+_PASSING_STATUSES: Final = (408, 409, 429, 500, 502, 503, 504, 509)
+"""409 is the response to one of two concurrent conditional writes."""
+_PASSING_CODES: Final = ("RequestTimeout", "SlowDown", "Throttling")
+"""These errors can have the status 400."""
+FIRST_PAUSE_S: Final = 0.5
+"""The pause before a retry doubles with each attempt, and varies by a quarter."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,8 +99,8 @@ class S3Client:
         before_put: called when a PUT is signed, directly before it is sent.
 
     Attributes:
-        expects_server: whether a refused connection is retried. Until a server has responded, it usually means that the
-            endpoint is wrong.
+        expects_server: whether a refused connection or TLS handshake is retried. Until a server has responded, it
+            usually means that a setting is wrong.
     """
 
     def __init__(self, before_put: Callable[[], None] = lambda: None, limits: Limits | None = None) -> None:
@@ -170,23 +175,32 @@ class S3Client:
     def _on_attempt(
         self, response: Any, attempts: int, caught_exception: Exception | None, **_: object
     ) -> float | None:
-        """Return the pause before a retry that botocore would not make; None leaves the decision to it. The body of an
-        object is read here, because botocore's retries end with the headers.
+        """Return the pause before the next attempt; None if there is none. This is the only rule for retries, because
+        botocore's own one differs between its versions, and does not cover the body of an object.
         """
-        if isinstance(caught_exception, exceptions.EndpointConnectionError) and not self.expects_server:
-            raise caught_exception
+        is_last = attempts >= self._limits.attempts
         if response is None:
+            is_misconfigured = attempts == 1 and not self.expects_server and _is_refusal(caught_exception)
+            is_passing = isinstance(caught_exception, _OF_NETWORK) and not is_misconfigured
+        else:
+            http, parsed = response
+            is_passing = http.status_code in _PASSING_STATUSES or parsed.get("Error", {}).get("Code") in _PASSING_CODES
+            if "Body" in parsed:
+                try:
+                    parsed["Body"] = io.BytesIO(_read(parsed["Body"], self._limits.bytes_max))
+                except Exception:  # botocore passes on some of urllib3's own errors.
+                    if is_last:
+                        raise
+                    is_passing = True
+        if is_last or not is_passing:
             return None
-        http, parsed = response
-        pause_s = random.uniform(0, 2 ** (attempts - 1)) if attempts < self._limits.attempts else None
-        if "Body" in parsed:
-            try:
-                parsed["Body"] = io.BytesIO(_read(parsed["Body"], self._limits.bytes_max))
-            except Exception:  # botocore passes on some of urllib3's own errors.
-                if pause_s is None:
-                    raise
-                return pause_s
-        return pause_s if http.status_code in _BUSY else None
+        return FIRST_PAUSE_S * 2.0 ** (attempts - 1) * random.uniform(0.75, 1.25)
+
+
+def _is_refusal(error: Exception | None) -> bool:
+    if isinstance(error, exceptions.SSLError):
+        return "EOF" not in str(error)  # Otherwise, the connection was only closed.
+    return isinstance(error, exceptions.EndpointConnectionError | exceptions.ProxyConnectionError)
 
 
 def _client_of(session: Session, limits: Limits) -> Any:
@@ -197,9 +211,7 @@ def _client_of(session: Session, limits: Limits) -> Any:
     config = Config(
         connect_timeout=limits.timeout_s,
         read_timeout=limits.timeout_s,
-        # Even with one attempt, botocore follows a redirect to the bucket's region. That is safe, because the redirected
-        # request was not executed.
-        retries={"mode": "standard", "total_max_attempts": limits.attempts},
+        retries={"mode": "standard", "total_max_attempts": limits.attempts},  # Only for assuming a role.
         # Many compatible servers reject the checksums that botocore adds by default.
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
@@ -207,7 +219,10 @@ def _client_of(session: Session, limits: Limits) -> Any:
     session.set_default_client_config(config)
     if session.get_credentials() is None:
         raise ConfigError(NO_CREDENTIALS)
-    client = session.create_client("s3", verify=session.get_config_variable("ca_bundle") or _system_cas())
+    # Even with one attempt, botocore follows a redirect to the bucket's region. That is safe, because the redirected
+    # request was not executed.
+    once = Config(retries={"mode": "standard", "total_max_attempts": 1})
+    client = session.create_client("s3", config=once, verify=session.get_config_variable("ca_bundle") or _system_cas())
     client.meta.events.unregister("before-call.s3", add_expect_header)  # It would cost a write a second round trip.
     client.meta.events.register("before-call.s3.HeadBucket", _refuse_to_look_for_region)
     return client
@@ -259,7 +274,7 @@ def _reason(error: Exception) -> str:
     addresses of Python objects.
     """
     cause: BaseException | None = error
-    while isinstance(error, exceptions.ConnectionError | exceptions.HTTPClientError) and cause is not None:
+    while isinstance(error, _OF_NETWORK) and cause is not None:
         if isinstance(cause, OSError) and not isinstance(cause, exceptions.BotoCoreError):
             return reason_of(cause) if cause.errno and not isinstance(cause, ConnectionResetError) else str(cause)
         cause = cause.__cause__ or cause.__context__

@@ -50,6 +50,44 @@ def test_a_read_is_repeated_after_errors_and_a_body_that_breaks_off(server, buck
     assert bucket.get("x") == b"whole"
 
 
+@pytest.mark.parametrize("failure", [408, 409, 429, 500, 502, 503, 504, "hang up"])
+def test_each_passing_failure_is_retried_for_half_a_minute(server, bucket, monkeypatch, failure):
+    def fail_again(pause_s):
+        pauses.append(pause_s)
+        server.objects.clear()
+
+    pauses, server.after_write = [], failure
+    monkeypatch.setattr(time, "sleep", fail_again)
+
+    with pytest.raises(BackupError):
+        bucket.put("x", b"")
+
+    assert len(server.requests) == places.S3_ATTEMPTS
+    assert 23 < sum(pauses) < 40
+
+
+@pytest.mark.parametrize("has_responded", [False, True])
+def test_a_refused_connection_is_retried_only_after_a_response(server, bucket, monkeypatch, has_responded):
+    if has_responded:
+        bucket.get("x")
+    server.shutdown()
+    server.server_close()
+    monkeypatch.setattr(time, "sleep", (pauses := []).append)
+
+    with pytest.raises(BackupError, match="refused"):
+        bucket.put("x", bytes(places.LARGE_BYTES + 1))  # A large object gets a new connection.
+
+    assert sum(pauses) > 23 if has_responded else not pauses
+
+
+@pytest.mark.parametrize("status", [400, 403, 501, 507])
+def test_a_lasting_refusal_is_not_retried(server, bucket, status):
+    server.replies = [Reply(status)]
+
+    with pytest.raises(BackupError, match=str(status)):
+        bucket.put("x", b"")
+
+
 def test_a_write_has_a_checksum_and_is_repeated_after_a_conflict(server, bucket):
     server.replies = [error(409, "ConditionalRequestConflict")]
 
