@@ -1,7 +1,8 @@
 """The only code that deletes history: how long an archive keeps it, and what has expired.
 
 The retention is an object of the archive, so a process without `--keep` cannot shorten it. A longer retention counts at
-once. A shorter one is first stored as a proposal, which a running process with a longer `--keep` withdraws.
+once. A shorter one is first stored as a proposal, which a running process with a longer `--keep` withdraws. Only a
+process with exactly that `--keep` confirms it.
 
 A clock can jump, so the age of a base is not the difference of two times of day. It is the sum of the intervals between
 the later bases, measured by the uptime of a host wherever that is possible (`proven_age_s`).
@@ -37,6 +38,10 @@ NEW_KEEP_S: Final = 7 * DAY_S
 LOOK_S: Final = 10.0
 PROPOSAL_S: Final = 2.5 * LOOK_S
 """A shorter retention counts after this time, in which every other process has looked twice."""
+ABANDONED_S: Final = PROPOSAL_S + LOOK_S
+"""After this time, any other process withdraws a proposal, because its author has ended."""
+REPEATED_S: Final = ABANDONED_S + 1.5 * LOOK_S
+"""A proposal of this age shows that no other process runs."""
 UNMEASURED_MAX_S: Final = 2 * DAY_S
 """An interval that only the time of day shows adds at most this much to an age."""
 
@@ -54,8 +59,8 @@ def store_first(archive: Archive, options: Options) -> None:
 def in_words(retention: Retention | None) -> str:
     if retention is None:
         return "everything, because no retention is stored; set one with raftkv backup run --keep"
-    soon = f", and soon only {_duration(retention.shorter_s)}" if retention.shorter_s else ""
-    return _duration(retention.keep_s) + soon
+    proposal = f", unless a process with --keep {_duration(retention.shorter_s)} keeps running"
+    return _duration(retention.keep_s) + (proposal if retention.shorter_s else "")
 
 
 def _duration(keep_s: float) -> str:
@@ -109,14 +114,16 @@ class RetentionKeeper:
             keep_s, shorter_s = own_s, 0.0
         elif own_s is not None and (not self._has_begun or 0 < shorter_s < own_s):
             shorter_s = own_s
+        elif shorter_s and shorter_s == self._proposal[0] and now - self._proposal[1] >= ABANDONED_S:
+            shorter_s = own_s or 0.0
         if shorter_s != self._proposal[0]:
             self._proposal = (shorter_s, now)
         if not shorter_s:
             return Retention(keep_s=keep_s)
         proposed_at = stored.proposed_at if stored and stored.shorter_s == shorter_s else time.time()
         # The process of a short program never runs long enough, so its next run confirms the proposal.
-        is_repeated = not self._has_begun and own_s == shorter_s and time.time() - proposed_at >= PROPOSAL_S
-        if is_repeated or now - self._proposal[1] >= PROPOSAL_S:
+        is_repeated = not self._has_begun and time.time() - proposed_at >= REPEATED_S
+        if own_s == shorter_s and (is_repeated or now - self._proposal[1] >= PROPOSAL_S):
             return Retention(keep_s=shorter_s)
         return Retention(keep_s=keep_s, shorter_s=shorter_s, proposed_at=proposed_at)
 

@@ -61,6 +61,20 @@ def test_a_later_run_of_a_short_program_confirms_its_retention(own, clock):
     assert kept_after(own, clock, 5, 1) == 1
 
 
+@pytest.mark.parametrize("again_s", [10, 30, 45, 60, 1000])
+def test_brief_processes_beside_a_service_do_not_shorten_the_retention(own, clock, again_s):
+    retention.store_first(own, Options(keep_s=90 * DAY_S))
+    board = Board(span=own.span(1), contact=Contact(own.timeline(1).id, "", Stamp(), 0))
+    service = retention.RetentionKeeper(own, board, Options())
+
+    for clock.now in range(0, 120, 5):
+        service.step()
+        if clock.now in (0, again_s):
+            retention.RetentionKeeper(own, board, Options(keep_s=DAY_S)).step()
+
+    assert retention.in_words(retention.stored_in(own)) == "90d"
+
+
 def test_a_refused_cluster_does_not_change_the_retention(own, clock):
     assert kept_after(own, clock, 60, 1, is_refused=True) is None
 
