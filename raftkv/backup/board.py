@@ -16,7 +16,7 @@ from raftkv.pb.backup_pb2 import Base, Stamp, Status
 log = logging.getLogger("raftkv.backup")
 
 DAY_S: Final = 86_400.0
-PROBLEM_CHARACTERS_MAX: Final = 500
+PROBLEM_CHARACTERS_MAX: Final = 600
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,7 +48,8 @@ class Board:
     """The state of a backup process. Each field is replaced as a whole, so that all threads can read it without a lock.
 
     Attributes:
-        span: the timeline that is being written, up to the last segment that is known to be stored.
+        span: the timeline that is being written, up to the last segment that is stored, and whose end the cluster has
+            confirmed. The standby follows it.
         gapped: the numbers of the last timelines of which this process knows that only gaps separate them.
         base: the newest base of a timeline.
         needs_base: set if the archive cannot be restored beyond some damage, until a new base is stored.

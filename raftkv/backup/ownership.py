@@ -4,18 +4,21 @@ confirms.
 
 from __future__ import annotations
 
+import sys
 import time
+from functools import partial
 from typing import Final
 
-from raftkv.backup.archive import Archive, Progress, Span, origin_of
+from raftkv.backup.archive import Archive, Progress, Span, in_parallel, origin_of
+from raftkv.backup.errors import Damage
 from raftkv.backup.plan import SILENT_MAX_S
-from raftkv.backup.source import Gap, OtherHistory, Source
+from raftkv.backup.source import Gap, OtherHistory, Source, differ, position_in
 from raftkv.backup.times import CLOCK_ERROR_MAX_S
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
 from raftkv.net.caller import NoConnection
 from raftkv.net.connect_reason import shows_server
-from raftkv.pb.backup_pb2 import Timeline
+from raftkv.pb.backup_pb2 import Standby, Timeline
 
 LOOK_S: Final = 1.0
 CONTACT_S: Final = 0.6
@@ -34,6 +37,29 @@ def is_of_cluster(span: Span, source: Source) -> bool:
     except (Gap, OtherHistory) as error:
         return isinstance(error, Gap)
     return True
+
+
+def contradicts_spool(archive: Archive, work: WorkDirectory, note: Standby, progress: Progress) -> bool:
+    """Return whether an archive continues a standby with other entries than the standby's own cluster has sent."""
+    spooled = (
+        one for one in work.spooled() if one.timeline_id == note.timeline.id and one.end.index > note.stamp.index
+    )
+    numbers = range(note.segment, sys.maxsize)  # The first missing segment ends the comparison.
+    stored = in_parallel(
+        partial(archive.segment, note.timeline), numbers, lambda *_: progress("comparing the log", 0, 0)
+    )
+    ours = next(spooled, None)
+    theirs = None if ours is None else next(stored, None)
+    while ours is not None and theirs is not None and not isinstance(theirs, Damage):
+        index = min(ours.end.index, theirs.end.index)
+        overlaps = index >= max(ours.start.index, theirs.start.index)
+        if overlaps and differ(position_in(ours, index), position_in(theirs, index)):
+            return True
+        if ours.end.index == index:
+            ours = next(spooled, None)
+        else:
+            theirs = next(stored, None)
+    return False
 
 
 def last_seen_at(span: Span) -> float:

@@ -18,12 +18,10 @@ from raftkv.backup.archive import Archive, Span, copy_of, pack_name, pack_of, se
 from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage, Unreadable
 from raftkv.backup.moments import IDLE_S, has_set_back
-from raftkv.backup.source import Gap, OtherHistory, Source, differ
+from raftkv.backup.source import Gap, OtherHistory, Source, differ, position_in
 from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future, shown
 from raftkv.backup.work_directory import Spool, WorkDirectory
-from raftkv.pb import peer_pb2
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Status, Timeline
-from raftkv.wire import entry_checksum
 
 TASK: Final = "shipping"
 READS_PER_INTERVAL: Final = 5
@@ -52,6 +50,8 @@ class Shipper:
         self._options = options
         self._spool = Spool(work, options.buffer_bytes)
         self._looked_at = -math.inf
+        self._stored: Span | None = None
+        """Ahead of `board.span` if another process has stored entries that this one has not received yet."""
 
     def run(self) -> None:
         """Ship segments until the process stops, or until the timeline cannot be continued.
@@ -80,7 +80,7 @@ class Shipper:
 
     def open(self) -> Span:
         """Find or begin the timeline that the cluster continues. Raises like `run`."""
-        span = self._board.span = self._open()
+        span = self._stored = self._board.span = self._open()
         text, works = "writing timeline %d of %s, after revision %d", {"task": TASK, "problem": ""}
         log.info(text, span.number, self._archive, span.stamp.revision, extra=works)
         self._board.set_problem(TASK, "")
@@ -97,7 +97,7 @@ class Shipper:
         Raises:
             Outdated, BackupError
         """
-        archive, span = self._archive, self._board.span
+        archive, span = self._archive, self._stored
         assert span is not None, "the shipper is not open"
         if time.monotonic() - self._looked_at > LOOK_S:
             # After a long pause, the next name might be free only because another process has deleted the segment.
@@ -109,7 +109,12 @@ class Shipper:
             self._looked_at = time.monotonic()
         if (segment := self._spool.first(wait_s)) is None:
             return False
-        self._board.span = self.ship(span, segment)
+        confirmed = self._board.span
+        for stored in self._spans_while_shipping(span, segment):
+            if stored.end.index <= segment.end.index:
+                confirmed = stored
+        self._stored, self._board.span = stored, confirmed
+        receiver.expect(stored.end.index)
         self._spool.mark_shipped()
         return True
 
@@ -158,7 +163,6 @@ class Shipper:
                     span = self.ship(span, segment)
                 except OtherHistory:
                     break  # The cluster's response gives the better explanation.
-        self._board.span = span  # The standby also follows an archive whose cluster is gone.
         try:
             self._source.read(span.timeline, span.end, span.stamp.revision)
         except Gap as gap:
@@ -185,13 +189,18 @@ class Shipper:
 
     def ship(self, span: Span, received: Segment) -> Span:
         """Store what the archive lacks of a segment, and return the span after it."""
+        return deque(self._spans_while_shipping(span, received), maxlen=1)[0]
+
+    def _spans_while_shipping(self, span: Span, received: Segment) -> Iterator[Span]:
+        """Yield the span, and each longer one. Raises OtherHistory after one that ends with another entry."""
+        yield span
         while (segment := _rest_of(received, span)) is not None:
             number = span.segment_count + 1
             if not self._archive.write(segment_name(span.number, number), segment):
                 # The object is from another process, or from an earlier attempt whose outcome was unknown.
                 segment = self._archive.segment(span.timeline, number)
             span = span.after(segment, number)
-        return span
+            yield span
 
     @contextmanager
     def _receiving(self, span: Span) -> Iterator[tuple[Receiver, threading.Thread]]:
@@ -213,7 +222,7 @@ def _rest_of(received: Segment, span: Span) -> Segment | None:
     known = span.end.index - received.start.index
     if known > len(received.entries):
         return None
-    if known < 0 or differ(_position_in(received, known), span.end):
+    if known < 0 or differ(position_in(received, span.end.index), span.end):
         raise OtherHistory(f"the archive has another entry {span.end.index}: a second cluster writes to it")
     entries, last = received.entries[known:], received.stamps[-1]
     is_corrected = is_future(span.stamp.begin) and not is_future(last.begin)
@@ -228,14 +237,6 @@ def _rest_of(received: Segment, span: Span) -> Segment | None:
         set_back_in=span.segment_count + 1 if has_set_back(span.stamp, received) else span.set_back_in,
         entries=entries,
     )
-
-
-def _position_in(segment: Segment, count: int) -> Position:
-    """Return the position after the first `count` entries of a segment."""
-    if not count:
-        return segment.start
-    entry = peer_pb2.Entry.FromString(segment.entries[count - 1])
-    return Position(index=entry.index, term=entry.term, checksum=entry_checksum(entry.data))
 
 
 class Receiver:
@@ -253,7 +254,12 @@ class Receiver:
         self._interval_s = interval_s
         self._cut_at = -math.inf
         self._was_steady = True
+        self._index_min = 0
         self._begin_segment(span.end, span.stamp)
+
+    def expect(self, index: int) -> None:
+        """Report that the archive has this entry. Reads are linearizable, so each later one must reach it."""
+        self._index_min = index
 
     def run(self) -> None:
         """Receive until the process stops, or until the cluster does not continue the timeline."""
@@ -281,12 +287,16 @@ class Receiver:
             self._cut()
             raise BackupError("the buffer for the archive is full, so the cluster's log is not read")
         segment, asked_at, is_ending = self._segment, time.time(), self._board.is_ending
+        index_min = self._index_min
         try:
             found = self._source.read(self._timeline, segment.end, segment.stamps[-1].revision)
         except BackupError:
             self._cut()  # These might be the last entries of a cluster that is gone.
             raise
         self._add(found)
+        if found.stamp.index < index_min:
+            self._cut()
+            raise OtherHistory(f"the cluster lacks the entry {index_min} of the archive")
         self._work.mark_contact()
         if is_ending and not self._board.last_index:
             self._board.last_index = found.stamp.index

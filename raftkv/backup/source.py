@@ -12,8 +12,9 @@ from google.protobuf.message import Message
 from raftkv.backup.errors import BackupError
 from raftkv.errors import Code, PermissionDenied, RequestError
 from raftkv.net.caller import Caller
-from raftkv.pb import paths
-from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Timeline
+from raftkv.pb import paths, peer_pb2
+from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Segment, Timeline
+from raftkv.wire import entry_checksum
 
 TIMEOUT_MIN_S: Final = 1.0
 """A member keeps only a few seconds of a busy log, so a member that hangs must be left early."""
@@ -87,8 +88,9 @@ class Source:
             if why := _why_other(found, timeline, after, revision):
                 raise OtherHistory(
                     f"the cluster at {endpoint} is not backed up, because {why}. If it has lost its data, stop it and "
-                    "run raftkv backup restore. A second cluster needs another archive. Only if it replaces the one in "
-                    "the archive, make this cluster the latest backup with raftkv backup new-timeline"
+                    "run raftkv backup restore. A second cluster, even a copy, needs another archive. Only if it replaces "
+                    "the one in the archive, or if a copy of it has written there, make this cluster the latest backup "
+                    "with raftkv backup new-timeline"
                 )
             if not found.is_compacted:
                 self.endpoint, self._timeout_s = endpoint, max(TIMEOUT_MIN_S, 0.95 * self._timeout_s)
@@ -137,6 +139,15 @@ def differ(one: Position, other: Position) -> bool:
     """Return whether two positions with the same index are known to be different entries."""
     pairs = ((one.term, other.term), (one.term_mark, other.term_mark), (one.checksum, other.checksum))
     return any(ours and theirs and ours != theirs for ours, theirs in pairs)
+
+
+def position_in(segment: Segment, index: int) -> Position:
+    """Return the position of an entry from the start of a segment to its end."""
+    if index == segment.start.index:
+        return segment.start
+    entry = peer_pb2.Entry.FromString(segment.entries[index - segment.start.index - 1])
+    mark = next((one.term_mark for one in (segment.end, segment.start) if one.term == entry.term), 0)
+    return Position(index=entry.index, term=entry.term, term_mark=mark, checksum=entry_checksum(entry.data))
 
 
 def _why_other(found: ReadResponse, timeline: Timeline, after: Position, revision: int) -> str:

@@ -3,6 +3,8 @@
 It reads every object back from the archive, so it is always a real restore. Each stamp must have the revision that the
 cluster had. For each new base, *old base + log* must equal *new base + log* in keys, leases and users. The standby then
 continues from the new base.
+
+It never passes `board.span`, because later objects might be from a copy of the cluster.
 """
 
 from __future__ import annotations
@@ -15,7 +17,6 @@ from raftkv.backup.archive import Archive, Span, segment_name
 from raftkv.backup.bases import empty_directory, open_base
 from raftkv.backup.board import Board, Stopped, log
 from raftkv.backup.errors import BackupError, Damage, Mismatch
-from raftkv.backup.ownership import succeeds
 from raftkv.backup.replay import LATEST, Replay, Target
 from raftkv.backup.restore import notes_on
 from raftkv.backup.work_directory import WorkDirectory, remove_tree
@@ -155,13 +156,12 @@ class StandbyKeeper:
         note, base = standby.note, self._board.base_of(span)
         if note is not None and note.taken_to:
             raise BackupError(f"the take-over to {note.taken_to} was interrupted: repeat it")
-        is_unused = base is None and self._board.confirmed() is None  # No process backs up the new cluster yet.
-        if note is None and self._released_timeline and (self._released_timeline == span.timeline.id or is_unused):
+        if note is None and self._released_timeline == span.timeline.id:
             # A new standby of the old cluster would only slow down the start of the new one.
             raise BackupError("the standby was taken over: start this process again, with the new endpoints")
         self._released_timeline = 0
-        if note is not None and not succeeds(span.timeline, note.timeline) and self._board.confirmed() is None:
-            return  # The archive was given to a cluster that this process does not back up, which the shipper reports.
+        if base is not None and base.stamp.index > span.end.index:
+            base = None
         is_current = note is not None and note.timeline.id == span.timeline.id
         is_new = base is not None and not (is_current and note is not None and note.base >= base.number)
         has_failed = base is not None and self._damaged is not None and self._damaged[0] == base.id

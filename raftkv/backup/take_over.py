@@ -15,7 +15,7 @@ from typing import Final
 
 from raftkv.backup.archive import Archive, Progress, Span
 from raftkv.backup.errors import BackupError, Damage
-from raftkv.backup.ownership import succeeds
+from raftkv.backup.ownership import contradicts_spool, succeeds
 from raftkv.backup.plan import span_for
 from raftkv.backup.replay import LATEST, restored
 from raftkv.backup.restore import Fencing, Restored
@@ -125,6 +125,8 @@ def _catch_up(
                 f"the standby is of the cluster {note.timeline.cluster_id:x}, but {archive} was given to another one "
                 f"({span.timeline.cluster_id:x}), for which there is raftkv backup restore"
             )
+        if note is not None and contradicts_spool(archive, work, note, progress):
+            raise BackupError(f"{archive} has other writes than the standby's cluster: a copy of it has written there")
         if note is not None and not _is_trusted(note):
             with suppress(CorruptionError):  # The standby is removed then, and restored below.
                 standby.open()

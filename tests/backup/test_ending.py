@@ -65,7 +65,6 @@ def test_a_standby_that_was_taken_over_does_not_work_again_with_the_old_cluster(
     flags = ("--work-dir", work.path, "--data-dir", tmp_path / "new", "--force", "--yes", "--prepare-only")
 
     result = raftkv("backup", "take-over", archive, *flags)
-    board.span = archive.span(2)
 
     assert "raftkv backup run again, with its endpoints" in result.out
     with pytest.raises(BackupError, match="the standby was taken over"):

@@ -95,14 +95,16 @@ def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work
     assert "--without-archive" in result.err
 
 
-def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster(own, work):
+def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster(own, work, tmp_path):
     note, base = work.note(), own.span(1).bases[0]
     part, staging = own.content(part_name(1, base, 0)), own.begin_timeline(Timeline(cluster_id=7, founder=7), 1)
     base.timeline_id, base.segment = staging.id, 1
     own.write(part_name(2, base, 0), part)
     own.write(base_name(2, 1), base)
-    keeper = StandbyKeeper(own, work, Board(span=own.span(2), base=base))
+    keeper = StandbyKeeper(own, work, board := Board(base=base))
 
+    with caller_at([f"unix://{tmp_path}/none"]) as caller, pytest.raises(BackupError, match="cannot read the cluster"):
+        Shipper(own, source.Source(caller), work, board, Options()).open()
     keeper.step()
     keeper.close()
 
