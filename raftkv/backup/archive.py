@@ -22,7 +22,7 @@ from concurrent.futures import wait
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import islice
+from itertools import groupby, islice
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -270,12 +270,26 @@ class Archive:
     def listed_packs(self, timeline: int) -> set[int]:
         return set(self._numbers(f"{timeline:06d}/packs"))
 
-    def first_unlisted(self, timeline: int, numbers: range) -> int | None:
-        """Return the first of these segments that does not exist, without reading any; None if all exist."""
-        listed = set(self.listed_segments(timeline, after=numbers.start - 1))
-        missing = [number for number in numbers if number not in listed]
-        packs = self.listed_packs(timeline) if missing else set()
-        return next((number for number in missing if pack_of(number) not in packs), None)
+    def unlisted(self, timeline: int, numbers: range, progress: Progress) -> list[int]:
+        """Return those of these segments that do not exist, without reading any. Merged ones are not even listed."""
+        if not numbers:
+            return []
+        packs = self.listed_packs(timeline)
+        missing: list[int] = []
+        for is_merged, group in groupby(range(pack_of(numbers[0]), pack_of(numbers[-1]) + 1), packs.__contains__):
+            if is_merged:
+                continue
+            run = list(group)
+            expected, stop = max(numbers.start, segments_in(run[0]).start), min(numbers.stop, segments_in(run[-1]).stop)
+            for number in self.listed_segments(timeline, after=expected - 1):
+                if number >= stop:
+                    break
+                progress("listing the log", number - numbers.start, len(numbers))
+                missing += range(expected, number)
+                expected = max(expected, number + 1)
+            missing += range(expected, stop)
+        packs = self.listed_packs(timeline) if missing else packs  # A process might have merged them meanwhile.
+        return [number for number in missing if pack_of(number) not in packs]
 
     def base(self, timeline: Timeline, number: int) -> Base:
         return self.read(base_name(timeline.number, number), Base, timeline)

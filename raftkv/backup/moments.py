@@ -7,12 +7,13 @@ the real one, whichever of the two clocks was wrong.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.backup.archive import Archive, Progress, Span, copy_of
+from raftkv.backup.archive import Archive, Progress, Span, copy_of, pack_of, segments_in
 from raftkv.backup.errors import Damage
 from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future
 from raftkv.pb.backup_pb2 import Segment, Stamp
@@ -71,8 +72,8 @@ def crossings(archive: Archive, span: Span, moment: float, progress: Progress) -
     """Return the crossings of a timeline that has a base: the narrow ones, or all if there is no narrow one."""
     first, last = span.bases[0].segment, span.segment_count
     steady = range(max(first, span.set_back_in + 1), last + 1)
-    at = steady.start + bisect_left(steady, True, key=lambda number: _ends_after(archive, span, number, moment))
-    near = range(max(steady.start, at - AROUND), min(last, at + AROUND) + 1)
+    at = steady.start + bisect_left(steady, True, key=lambda number: _next_end(archive, span, number)[1] > moment)
+    near = range(max(steady.start, at - AROUND), min(last, _next_end(archive, span, at)[0] + AROUND) + 1)
     # Each segment repeats the last stamp of the one before it, so a range of segments can be read on its own.
     ranges = [range(first, near.stop)] if near.start == steady.start else [range(first, steady.start), near]
     found = [one for numbers in ranges for one in _crossings_in(archive, span, numbers, moment, progress)]
@@ -81,13 +82,15 @@ def crossings(archive: Archive, span: Span, moment: float, progress: Progress) -
     return [one for one in found if one.is_narrow] or found
 
 
-def _ends_after(archive: Archive, span: Span, number: int, moment: float) -> bool:
-    for later in range(number, min(span.segment_count, number + AROUND) + 1):
+def _next_end(archive: Archive, span: Span, number: int) -> tuple[int, float]:
+    """Return the number and the last time of this segment, or else of a later one that can be read."""
+    later = number
+    while later <= span.segment_count:
         try:
-            return archive.segment(span.timeline, later).stamps[-1].end > moment
-        except Damage:
-            continue  # The next segment decides. The search reports the damage if it is near the time.
-    return True
+            return later, archive.segment(span.timeline, later).stamps[-1].end
+        except Damage:  # The search reports it if it is near the time. A long hole is usually a lost pack.
+            later = later + 1 if later < number + AROUND else segments_in(pack_of(later)).stop
+    return number, math.inf
 
 
 def _crossings_in(

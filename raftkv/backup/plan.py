@@ -19,6 +19,8 @@ from raftkv.backup.times import shown
 SILENT_MAX_S: Final = IDLE_S + 10
 """A running backup process writes to its archive at least this often."""
 LOOK_S: Final = 0.5
+BASE_LASTS_S: Final = 0.2
+"""A base is the state for this long after its time, like a stamp until the next read."""
 
 
 class UnknownState(BackupError):
@@ -72,6 +74,10 @@ def plan_for(
         if not found:
             raise BackupError(f"the archive does not contain this state; allowed: {_allowed(spans)}")
         before = found[0].before
+        for stamp in (base.stamp for base in span.bases if 0 <= target.time - base.stamp.end <= BASE_LASTS_S):
+            is_better = stamp.index > before.index or (stamp.index == before.index and found[0].damage)
+            if is_better and len(found) == 1:  # The log around the base might be lost.
+                return Plan(archive, spans, span, Target(index=stamp.index), stamp.begin)
         if accepts_earlier or all(one.answers(target.time) and one.before.revision == before.revision for one in found):
             return Plan(archive, spans, span, Target(index=before.index), before.begin)
         is_at_end = span is spans[-1] and found[-1].after is None and not found[-1].damage

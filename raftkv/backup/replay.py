@@ -130,7 +130,8 @@ class Replay:
 @contextmanager
 def restored(archive: Archive, span: Span, target: Target, state: Path, progress: Progress) -> Iterator[Replay]:
     """Restore a timeline up to a target in the directory `state`, which is emptied first. The state is committed and
-    closed at the end of the context. If the best base is damaged, an older one is used.
+    closed at the end of the context. If the best base is damaged, an older one is used. If the log is damaged, a base with
+    exactly the target's revision is used.
 
     Raises:
         BackupError: the timeline does not contain the target, or is damaged.
@@ -141,7 +142,10 @@ def restored(archive: Archive, span: Span, target: Target, state: Path, progress
     # A base with exactly the target's revision might have later changes of leases and users.
     bases.sort(key=lambda base: base.stamp.revision == target.revision)
     damage: list[str] = []
+    hole: BackupError | None = None
     for base in bases:
+        if hole is not None and base.stamp.revision != target.revision:
+            continue  # An older base needs the same log.
         try:
             machine = open_base(archive, span.timeline, base, empty_directory(state), progress)
         except Damage as error:
@@ -149,25 +153,26 @@ def restored(archive: Archive, span: Span, target: Target, state: Path, progress
             continue
         try:
             replay = Replay(machine, span.timeline, segment=base.segment, complete_at=base.stamp.begin)
-            with _naming_later_base(span, target):
-                replay.follow(archive, span.segment_count, target, progress)
-            if machine.revision < target.revision or machine.applied_index < target.index:
-                raise BackupError(f"timeline {span.number} ends at revision {machine.revision}")
+            if (hole := _replay_to(target, replay, archive, span, progress)) is not None:
+                continue
             yield replay
             machine.commit()
         finally:
             machine.close(commit=False)
         return
+    if hole is not None:
+        raise hole
     reasons = "; ".join([*damage, *span.damage][:3]) or "it begins later"
     raise BackupError(f"timeline {span.number} has no base for this restore, so no revision can be reached: {reasons}")
 
 
-@contextmanager
-def _naming_later_base(span: Span, target: Target) -> Iterator[None]:
-    """Add the nearest state after the target to an error about the log."""
+def _replay_to(target: Target, replay: Replay, archive: Archive, span: Span, progress: Progress) -> BackupError | None:
+    """Replay the log, and return why it does not reach the target; None if it does."""
     try:
-        yield
+        replay.follow(archive, span.segment_count, target, progress)
     except Damage as error:
-        if (later := next((base for base in span.bases if not target.allows(base.stamp)), None)) is not None:
-            error.args = (f"{error}. After the damage, a snapshot has revision {later.stamp.revision}",)
-        raise
+        later = next((base for base in span.bases if not target.allows(base.stamp)), None)
+        return Damage(f"{error}. After the damage, a snapshot has revision {later.stamp.revision}") if later else error
+    if replay.machine.revision < target.revision or replay.machine.applied_index < target.index:
+        return BackupError(f"timeline {span.number} ends at revision {replay.machine.revision}")
+    return None

@@ -19,7 +19,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Stamp
 from raftkv.state.machine.export import exported
 from raftkv.system.daemon_call import fill
-from raftkv.wire import encode_entry_parts
+from raftkv.wire import encode_entry_parts, entry_checksum
 from tests.backup.world import Memory
 from tests.state.machine.support import CLUSTER, batch, open_machine, put
 
@@ -61,17 +61,22 @@ def _called_at_once(work, name):
 
 
 class Cluster:
-    """A state machine with its log, which is also its own `Caller`. Revision N + 1 has the keys 1 to N."""
+    """A state machine with its log, which is also its own `Caller`. Revision N + 1 has the keys 1 to N.
+
+    A copy of an `original` continues with other keys.
+    """
 
     endpoints = ("n1",)
     timeouts = Timeouts(call_s=1, dial_s=1)
 
-    def __init__(self, path, clocks, founder):
+    def __init__(self, path, clocks, founder, original=None):
         path.mkdir()
         self.machine = open_machine(path)
         self.written_at = []
         self.compacted = 0
-        self._entries = []
+        self._entries = list(original._entries) if original else []
+        self._is_copy = original is not None
+        self.machine.apply(self._entries)
         self._clocks = clocks
         self._founder = founder
         self.write()
@@ -83,7 +88,8 @@ class Cluster:
         pass
 
     def write(self):
-        self._entries.append(batch(index := len(self._entries) + 1, put(b"%04d" % index)))
+        entry = batch(index := len(self._entries) + 1, put((b"copy %04d" if self._is_copy else b"%04d") % index))
+        self._entries.append(entry)
         self.machine.apply(self._entries[-1:])
         self.written_at.append(self._clocks.now)
 
@@ -103,13 +109,16 @@ class Cluster:
             header=rpc_pb2.ResponseHeader(cluster_id=CLUSTER),
             stamp=Stamp(begin=now, end=now, index=last, revision=self.machine.revision),
             founder=self._founder,
-            start=Position(index=request.after),
-            end=Position(index=request.after if is_compacted else last),
+            start=self._position(min(request.after, last)),
+            end=self._position(request.after if is_compacted else last),
             is_compacted=is_compacted,
             entries=[]
             if is_compacted
             else [b"".join(encode_entry_parts(one)) for one in self._entries[request.after :]],
         )
+
+    def _position(self, index):
+        return Position(index=index, checksum=entry_checksum(self._entries[index - 1].data))
 
     @contextmanager
     def stream(self, _endpoint, _path):
@@ -159,7 +168,7 @@ class Process:
         self.cluster, self.link, self.is_paused = cluster, Link(shared), False
         self.board = Board(stopping=SimpleNamespace(is_set=lambda: False, wait=self._wait))
         own, work = Archive(self.link), WorkDirectory(path)
-        self._clocks, self._receiver = clocks, None
+        self._clocks, self._receiver, self.failure = clocks, None, ""
         self._shipper = shipping.Shipper(own, source.Source(cluster), work, self.board, options)
         self._standby = StandbyKeeper(own, work, self.board)
         self._tasks = [
@@ -189,8 +198,8 @@ class Process:
             self._receiver.step(early_s=0)
             while self._shipper.step(self._receiver, wait_s=0):
                 pass
-        except (BackupError, shipping.Outdated):
-            self._receiver = None
+        except (BackupError, shipping.Outdated) as error:
+            self._receiver, self.failure = None, str(error)
         if self._receiver is not None and not self._receiver.is_wanted:
             self._receiver = None
 

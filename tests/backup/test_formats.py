@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backup.archive import Archive, base_name, copy_of, segment_name
+from raftkv.backup.archive import Archive, base_name, copy_of, part_name, segment_name
 from raftkv.backup.errors import Mismatch
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
@@ -115,11 +115,12 @@ def test_status_counts_a_base_beyond_the_log_as_stored(copy: Path) -> None:
     base = copy_of(span.bases[-1])
     base.number, base.stamp.index, base.stamp.revision = base.number + 1, span.end.index + 5, 30
     archive.write(base_name(1, base.number), base)
+    archive.write(part_name(1, base, 0), archive.content(part_name(1, span.bases[0], 0)))
 
     lines, fields = backup("status", copy).out, json.loads(backup("status", copy, "-w", "json").out)
 
     assert lines.splitlines()[0].endswith("revision 30")
-    assert fields["stored_revision"] == fields["timelines"][0]["last_revision"] == 30
+    assert fields["stored_revision"] == fields["timelines"][-1]["last_revision"] == 30
 
 
 def test_the_format_table_is_the_same_as_simple(copy: Path) -> None:

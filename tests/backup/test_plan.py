@@ -114,6 +114,15 @@ def test_a_time_within_a_missing_segment_names_it(ship):
         revision_at(archive, 1.5)
 
 
+@pytest.mark.parametrize("second", [199, 400, 401, 590])
+def test_a_time_is_found_beside_a_lost_pack(ship, second):
+    archive = ship(busy(range(1, 600), 2))
+    for number in range(201, 401):
+        archive.place.delete(segment_name(1, number))
+
+    assert revision_at(archive, second + 0.5) == second + 1
+
+
 def test_a_recent_time_of_an_idle_cluster_waits_for_the_next_segment(ship, monkeypatch):
     archive = ship([(1, 2)])
     monkeypatch.setattr(time, "time", lambda: START + 40)
