@@ -201,6 +201,7 @@ class Promises(RuleBasedStateMachine):
         for name in sorted(name for name in self.shared.objects if folder in name)[which]:
             self.is_damaged = True
             self.shared.objects.pop(name) if is_lost else self.shared.unreadable.add(name)
+        self.check_offers()
 
     @precondition(lambda self: not self.is_damaged)
     @rule(which=st.integers(0, 999), is_large=st.booleans())
@@ -268,9 +269,7 @@ class Promises(RuleBasedStateMachine):
         found, latest = health.examine(self.archive, no_progress), self.restored(LATEST)
         if not found.problems:
             assert latest == found.restorable[-1].last_revision
-        if self.is_damaged:
-            self.check_offers()
-        else:
+        if not self.is_damaged:
             assert verifying.verify(self.archive, found.spans, no_progress) == []
             oldest = found.restorable[0].bases[0].stamp.revision + 1
             if oldest <= found.restorable[0].last_revision and len(found.restorable) == 1:
