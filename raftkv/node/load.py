@@ -103,6 +103,12 @@ class Load:
         if self.serving.is_cut_off or not self.serving.reason:
             self.serving.tick(0.0, Trouble(), has_leader=True)
 
+    def set_defragmenting(self, is_defragmenting: bool) -> None:
+        """After a defragmentation, this node may lead at once, because the leader is often the next to have one."""
+        if self.serving.is_defragmenting and not is_defragmenting and self._monitor is not None:
+            self._monitor.reset()
+        self.serving.is_defragmenting = is_defragmenting
+
     def snapshot_wanted(self, node: NodeId) -> None:
         self._snapshot_waits.began(node, self._loop.time())
 

@@ -133,6 +133,7 @@ class HealthMonitor:
         space: DiskSpace | None = None,
         processor_clock: Callable[[], float] | None = None,
     ) -> None:
+        self._watchdogs = watchdogs
         self.judge = HealthJudge(watchdogs)
         self.signs = HealthSample()
         self.is_on = bool(watchdogs.fsync_s or watchdogs.apply_s or watchdogs.loop_s)
@@ -155,6 +156,10 @@ class HealthMonitor:
         return (
             self._log_write_since() is not None or self._pauses.count > 0 or self.health.severity is not Severity.WELL
         )
+
+    def reset(self) -> None:
+        """Drop the earlier stalls, because their cause is known to have ended."""
+        self.judge, self._applied_at = HealthJudge(self._watchdogs), self._clock()
 
     def look(self, raft: Raft, *, apply_queued_index: int, loop_lag_s: float) -> Health:
         """Measure and return this node's health.

@@ -137,13 +137,13 @@ class MaintenanceService:
     async def _defragment(self) -> None:
         await self._node.compacted(timeout_s=DEFRAGMENT_S)  # The copy would keep what is not removed yet.
         await hand_over(self._node, timeout_s=HAND_OVER_S)
-        self._node.serving.is_defragmenting = True
+        self._node.load.set_defragmenting(True)
         await self._node.read_local(lambda machine: _defragment(machine, self._directory), timeout_s=DEFRAGMENT_S)
 
     def _defragmented(self, task: asyncio.Task[None]) -> None:
         """If the defragmentation has failed and no caller waits for it any more, ignore the error."""
         self._defragmenting = None
-        self._node.serving.is_defragmenting = False
+        self._node.load.set_defragmenting(False)
         if not task.cancelled():
             task.exception()
 

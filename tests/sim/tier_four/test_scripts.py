@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,7 @@ from raftkv.errors import PeerError
 from raftkv.node.health.waits import UNANSWERED
 from raftkv.node.requests.requests import HELD_READS_MAX
 from raftkv.pb import paths, rpc_pb2
+from raftkv.server.gateway.probes import Probes
 from raftkv.state.auth import NOBODY
 from tests.sim.tier_four.clients import Clients, dial_as_go_client
 from tests.sim.tier_four.run import Run
@@ -104,3 +106,33 @@ def test_all_members_serve_directly_after_an_election_on_stalled_disks():
         assert UNANSWERED not in reasons
 
     play(script)
+
+
+def test_a_long_defragmentation_delays_requests_and_leaves_the_member_healthy():
+    async def script(network, clients, leader, follower):
+        node = follower.node
+        node.load.set_defragmenting(True)
+        network.hardware[follower.address].state_hangs_until = network.time() + 8
+        network.call_later(8, node.load.set_defragmenting, False)
+        await clients.ask(leader, paths.PUT, key=b"k")
+        reading = clients.spawn(node.read(lambda _: None, timeout_s=20))
+
+        await asyncio.sleep(7)
+        assert not reading.done()
+        assert (await Probes(SimpleNamespace(node=node)).paths()["/livez"]("")).status == 200
+        await reading
+        await asyncio.sleep(0.3)
+
+        assert not node.health.severity
+
+    play(script)
+
+
+def test_a_member_without_a_processor_notices_that_it_is_cut_off():
+    class Starved(Run):
+        layouts = (Layout(3, 3),)
+
+        def _plan(self, _rng, sick, _leader):
+            return [(0.0, "slow_processor", sick[0]), (1.0, "cut_link", sick[0])]
+
+    assert Starved(6).run().acknowledged > 10
