@@ -181,7 +181,7 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
     ),
     "the only spare is down": (
         {f"raftkv_spares{{{N1}}}": "0x200", **of_all("raftkv_learners", "1x200")},
-        {"raftkvNoSpareLeft"},
+        {"raftkvNoSpareLeft", "etcdMembersDown"},
     ),
     "an unreachable tie-breaker record": (
         of_all("raftkv_tie_breaker_readable", "0x200"),
