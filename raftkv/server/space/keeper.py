@@ -129,7 +129,7 @@ class SpaceKeeper:
         action, revision = next_action(facts), 0
         if Action.EVICT in action:
             # The growth during the count might be history, which must not cost any keys.
-            excess_bytes = before.size_bytes - count.size_bytes - EVICT_TO * before.limit_bytes
+            excess_bytes = before.size_bytes - (facts.history_bytes or 0) - EVICT_TO * before.limit_bytes
             await self._eviction.evict(excess_bytes, facts.limit_bytes)
             revision = machine.revision
         if Action.COMPACT in action:
