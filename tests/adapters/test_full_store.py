@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -285,3 +286,16 @@ def test_whatever_frees_space_works_as_the_first_call_to_a_full_store():
 
         with cluster.connect(timeout=WAIT_S) as kv:
             wait_for(lambda: not kv.maintenance.alarms(), "the end of the alarm")
+
+
+@pytest.mark.long
+def test_a_flood_of_small_entries_waits_for_the_eviction_and_stops_no_other_write():
+    def flood(name):
+        for step in range(150):
+            assert not cache_of(kv).set_many({f"{name}/{step}/{number}": "x" * 15_000 for number in range(3)})
+            kv.put("own", name)
+
+    with small_store() as kv, ThreadPoolExecutor(4) as threads:
+        list(threads.map(flood, "abcd"))
+
+        assert not cache_of(kv).has_key("a/0/0")

@@ -5,7 +5,7 @@ Checks that depend on the store's contents belong to the state machine, because 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -32,6 +32,8 @@ from raftkv.state.mvcc.commands import is_readonly
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import LONG_KEYS
 
+EVICTION_WAIT_MAX_S = 5.0
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Limits:
@@ -55,6 +57,13 @@ class Limits:
         if self.alarms():
             with suppress(Unavailable, DeadlineExceeded):
                 await node.read(lambda _: None, timeout_s=timeout_s / 2)
+
+    async def wait_for_eviction(self, commands: Iterable[store_pb2.Command], *, timeout_s: float) -> None:
+        """Delay small evictable values that arrive faster than they are evicted. Call this while `is_evicting`."""
+        puts = (put for command in commands for put in _puts_of(command) if put.lease in EVICTABLE_LEASES)
+        sizes = [put.ByteSize() for put in puts if len(put.value) <= SMALL_BYTES_MAX]
+        if sizes and self.space is not None:
+            await self.space.admit_small(len(sizes), sum(sizes), timeout_s=min(timeout_s / 4, EVICTION_WAIT_MAX_S))
 
     def check(self, command: store_pb2.Command, node: Node) -> bool:
         """Raise the same errors as etcd if a command is not allowed. This removes `usesReserve` from the command, because
@@ -141,10 +150,14 @@ class Limits:
         return any(alarm.kind == kind for alarm in self.alarms())
 
 
+def _puts_of(command: store_pb2.Command) -> list[rpc_pb2.PutRequest]:
+    """Return the puts of a command that succeeds, with an empty one for each other operation."""
+    return [operation.request_put for operation in command.txn.success] or [command.put]
+
+
 def _may_be_dropped(command: store_pb2.Command) -> bool:
     """Return whether a command only puts large values of evictable keys."""
-    puts = [operation.request_put for operation in command.txn.success] or [command.put]
-    return all(put.lease in EVICTABLE_LEASES and len(put.value) > SMALL_BYTES_MAX for put in puts)
+    return all(put.lease in EVICTABLE_LEASES and len(put.value) > SMALL_BYTES_MAX for put in _puts_of(command))
 
 
 def _takes_lock(txn: rpc_pb2.TxnRequest) -> bool:

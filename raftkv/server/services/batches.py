@@ -104,6 +104,8 @@ class StoreService:
             self._asked_at = asyncio.get_running_loop().time()
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         request = _parse(raw)
+        if self._limits.is_evicting():
+            await self._limits.wait_for_eviction(request.commands, timeout_s=context.hold_s)
         # raftkv's client repeats the batch until its deadline, and then knows that nothing was applied.
         if self._node.serving.is_cut_off and not any(command.range.serializable for command in request.commands):
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)

@@ -7,7 +7,6 @@ import logging
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from math import inf
 from typing import Final
 
 from raftkv.errors import NO_SPACE, Compacted, RequestError, ResourceExhausted
@@ -31,6 +30,9 @@ NEAR_LOOK_S: Final = 0.05
 NEAR_BYTES: Final = 64 << 20
 """This far below `FREE_AT`, a member begins to measure its database between commits."""
 RETRY_S: Final = 1.0
+SLOWED_KEYS_PER_S: Final = 500
+SLOWED_SHARE_PER_S: Final = 0.005
+"""Well below the rate of an eviction, which competes with the writes at all members."""
 
 
 class SpaceKeeper:
@@ -47,19 +49,34 @@ class SpaceKeeper:
         self._facts = Facts()
         self._count = HistoryCount(machine.compact_revision)
         self._eviction = Eviction(node)
-        self._room_for_large_bytes = inf
+        self._admitted_bytes = 0
+        """Evictable values since the last measurement."""
         self._is_unattended = False
+        self._slowed_until = 0.0
         self._is_due = asyncio.Event()
 
     def is_near(self) -> bool:
-        """Return whether `admit_large` must see every large evictable value."""
-        return self._room_for_large_bytes < inf
+        """Return whether every evictable value must be admitted."""
+        return self._facts.has_evictable
 
     def admit_large(self, size_bytes: int) -> None:
         """Count a large evictable value, or raise ResourceExhausted if there is no room for it."""
-        if self._room_for_large_bytes < 0:
+        if self._admitted_bytes > self._facts.room_for_large_bytes:
             raise ResourceExhausted(NO_SPACE)
-        self._room_for_large_bytes -= size_bytes
+        self._admitted_bytes += size_bytes
+
+    async def admit_small(self, key_count: int, size_bytes: int, *, timeout_s: float) -> None:
+        """Count small evictable values. If there is no room for them, first wait for room or for their turn."""
+        now = asyncio.get_running_loop().time
+        if self._is_outrun():
+            cost_s = max(key_count / SLOWED_KEYS_PER_S, size_bytes / (SLOWED_SHARE_PER_S * self._facts.limit_bytes))
+            turn_at = self._slowed_until = min(max(now(), self._slowed_until) + cost_s, now() + timeout_s)
+            while self._is_outrun() and now() < turn_at:  # noqa: ASYNC110 - measurements have this interval
+                await asyncio.sleep(min(NEAR_LOOK_S, cost_s + turn_at - now()))
+        self._admitted_bytes += size_bytes
+
+    def _is_outrun(self) -> bool:
+        return self._admitted_bytes > self._facts.room_for_small_bytes and not self._facts.has_alarm
 
     def note_worker(self) -> None:
         """Record that the store has accepted a worker's write, which proves its permission."""
@@ -101,7 +118,7 @@ class SpaceKeeper:
             has_evictable=has_evictable,
             is_unattended=self._is_unattended,
         )
-        self._room_for_large_bytes = self._facts.room_for_large_bytes
+        self._admitted_bytes = 0
         return self._facts
 
     async def keep_freeing(self) -> None:

@@ -1,7 +1,8 @@
 """Decides what to do about the size of the database, without any I/O.
 
     80 %     the leader compacts the oldest history. If there is too little, it evicts keys, down to 75 %
-    88 %     writes might outrun this: large evictable values are refused, and a compaction takes half of the history
+    88 %     writes might outrun this: large evictable values are refused, a flood of small ones is slowed down, and a
+             compaction takes half of the history
     100 %    the alarm NOSPACE refuses new data, until the database is below 90 %
 
 A compaction ends long reads and lagging watches. Its gain is therefore counted first, and must be worth that.
@@ -89,6 +90,11 @@ class Facts:
         """The size of the large evictable values that may be accepted until the next measurement."""
         is_evicted = self.has_evictable and self.history is not History.KEPT
         return URGENT_AT * self.limit_bytes - self.size_bytes if is_evicted else inf
+
+    @property
+    def room_for_small_bytes(self) -> float:
+        """The same for small values. Further ones wait, because a compaction is overdue, and they could fill the store."""
+        return max(self.room_for_large_bytes, self.least_bytes + self.gain_bytes_min - self.size_bytes)
 
 
 def next_action(facts: Facts) -> Action:

@@ -59,6 +59,11 @@ def test_large_values_are_refused_early_only_where_keys_are_evicted(more, room):
     assert facts_of(850, more).room_for_large_bytes == room
 
 
+@pytest.mark.parametrize(("least", "size", "room"), [(750, 870, 10), (750, 890, -10), (955, 960, 5)])
+def test_evictable_writes_slow_down_only_while_a_compaction_is_overdue(least, size, room):
+    assert facts_of(size, CACHE | FOLLOWS | {"least_bytes": least}).room_for_small_bytes == room
+
+
 @pytest.mark.parametrize("flags", [SHORT, LIMITED])
 @pytest.mark.parametrize("live", [0, 500, 850])
 @pytest.mark.parametrize("growth", [1, 3, 70])
