@@ -134,12 +134,13 @@ class SpaceKeeper:
 
     async def _free_some(self) -> bool:
         """Take one step, and return whether another one might follow."""
-        machine, before = self._machine, await self._measure()
+        machine, swept = self._machine, max(0, self._machine.swept_revision)
+        before = await self._measure()
         facts, count = before, self._count
         if Action.COUNT in next_action(before):
-            if not self._is_swept():  # The size still includes history that is compacted.
+            if swept < count.compacted:  # The size still includes history that is compacted.
                 await self._node.compacted(timeout_s=CHANGE_S)
-                return self._is_swept()
+                return machine.swept_revision >= count.compacted
             facts = await self._counted(count)
         if count.compacted != machine.compact_revision:
             return True
@@ -160,9 +161,6 @@ class SpaceKeeper:
             percent = 100 * facts.size_bytes / facts.limit_bytes
             log.info("history before revision %d is compacted: the database has %d %% of its limit", revision, percent)
         return True
-
-    def _is_swept(self) -> bool:
-        return max(0, self._machine.swept_revision) >= self._machine.compact_revision
 
     async def _counted(self, count: HistoryCount) -> Facts:
         """Return the latest facts with the space that can be freed. The count stops as soon as that is enough."""
