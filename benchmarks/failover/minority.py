@@ -201,6 +201,8 @@ async def _shares(cluster: Cluster, fault: LastingFault, rate: float, fault_s: f
         writer = await stack.enter_async_context(_writing(cluster, rate))
         await asyncio.sleep(WARM_S + BEFORE_S)
         before = {one: _rate(one, time.monotonic() - BEFORE_S) for one in (writer, patient, go)}
+        if not all(before.values()):
+            raise RuntimeError("puts fail even before the fault: lower --rate, or use a quiet host")
         await asyncio.to_thread(injected.enter_context, fault.make(cluster))
         began, failed_before = time.monotonic(), go.errors.total()
         await asyncio.sleep(fault_s)

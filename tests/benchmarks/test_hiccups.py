@@ -14,7 +14,7 @@ from tests.versions.releases import ROOT
 
 @needs("etcd", "etcdctl", "ip", "nsenter", "strace", "unshare")
 def test_no_client_gets_an_error_from_a_pause_a_disk_stall_or_a_link_gap():
-    """Release 0.5 fails these rows. They are short enough to remain hiccups on a busy host."""
+    """These rows are short enough to remain hiccups on a busy host."""
     if lacking := lacks():
         missing(f"the benchmark of hiccups needs {lacking}")
     rows = ["pause-two-short", "disk-follower", "gap-all-short"]
