@@ -22,6 +22,8 @@ log = logging.getLogger("raftkv.node")
 
 REFUSE_AFTER_S: Final = 4.0
 """A gap of two seconds can stall TCP for 3.3 s, because it doubles the pause between retransmissions."""
+ELECTION_S: Final = 1.5
+"""Further time for an election after such a gap, if this member reaches a quorum again."""
 LEADERLESS_TIMEOUTS: Final = 3
 """Calls that require a leader wait for at least this many election timeouts, as streams do in etcd."""
 ISOLATED: Final = "it is cut off from the other members"
@@ -48,7 +50,7 @@ class Serving:
     """
 
     def __init__(self, *, timeout_s: float) -> None:
-        self._leaderless_max_s = max(REFUSE_AFTER_S, LEADERLESS_TIMEOUTS * timeout_s)
+        self._leaderless_max_s = max(REFUSE_AFTER_S + ELECTION_S, LEADERLESS_TIMEOUTS * timeout_s)
         self._leaderless_s = 0.0
         self._has_had_leader = False
         self._listeners: list[Callable[[], None]] = []
@@ -76,7 +78,7 @@ class Serving:
 
     def stream_refusal(self, *, requires_leader: bool, resumes: bool) -> str:
         """Return the error text that ends a stream, if any. `resumes`: its client is known to open it again."""
-        if requires_leader and (self.is_leaderless or self.refusal == NO_LEADER):
+        if requires_leader and self.is_leaderless:
             return NO_LEADER
         return self.advice if resumes or self.refusal else ""
 
@@ -88,10 +90,10 @@ class Serving:
         before, was_refusing = (self.reason, self.refusal, self.is_leaderless), bool(self.refusal)
         self._has_had_leader |= has_leader
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + passed_s
-        self.is_leaderless = self._leaderless_s >= self._leaderless_max_s
         self.reason, self.refusal = trouble.reason, ""
         if self.reason and (was_refusing or trouble.waited_s >= REFUSE_AFTER_S):
             self.refusal = NO_LEADER if self.is_cut_off else self.advice
+        self.is_leaderless = self.refusal == NO_LEADER or self._leaderless_s >= self._leaderless_max_s
         if self.refusal and not was_refusing:
             log.warning("this member refuses requests, so that clients use another one: %s", self.reason)
         elif was_refusing and not self.refusal:

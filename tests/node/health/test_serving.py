@@ -47,7 +47,8 @@ def test_a_refusal_lasts_until_its_cause_has_ended():
 
 @pytest.mark.parametrize(("timeout_s", "text"), [(0.3, NO_LEADER), (2, "")])
 def test_a_long_election_fails_only_calls_that_require_a_leader(timeout_s, text):
-    serving = after(5, "", timeout_s=timeout_s)
+    assert after(5, "").is_serving
+    serving = after(5.8, "", timeout_s=timeout_s)
 
     assert (serving.refusal, serving.stream_refusal(requires_leader=True, resumes=False)) == ("", text)
 
