@@ -17,6 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
@@ -231,25 +232,29 @@ class Dispatcher:
         search, orders = self._search, self._orders
         if search.tidy_in_s() <= 0:
             await search.tidy()
-        seats_max = CLAIMS_MAX
+        workers_max = CLAIMS_MAX
         if not orders.free_count:
             await orders.wait(len(self._waiting()), search.tidy_in_s())
-            self._promotes_from, seats_max = 0.0, orders.free_count or CLAIMS_MAX
+            self._promotes_from, workers_max = 0.0, orders.free_count or CLAIMS_MAX
         if self._is_due() and time.monotonic() >= self._promotes_from:
             promoted = await search.promote_due()
             orders.free_count, orders.due_ns = orders.free_count + promoted, 0
             self._promotes_from = 0.0 if promoted == DUE_PAGE else time.monotonic() + PROMOTE_S
         if not orders.free_count:
             return
-        await _renew_leases(call.worker for call in self._waiting()[:seats_max])
+        await _renew_leases(self._wanted(workers_max))
         if any(queue.excludes(is_alone=False) for queue in list(self._all.values())):
             await asyncio.sleep(TICK_S)
             return
         self._deliver()
-        await self._send_orders(Counter(call.worker for call in self._waiting()[:seats_max]))
+        await self._send_orders(self._wanted(workers_max))
         self._deliver()
 
-    async def _send_orders(self, counts: Counter[Worker]) -> None:
+    def _wanted(self, workers_max: int) -> dict[Worker, int]:
+        """Return the number of waiting calls of the first workers. Each worker needs a lease and an order."""
+        return dict(islice(Counter(call.worker for call in self._waiting()[:CLAIMS_MAX]).items(), workers_max))
+
+    async def _send_orders(self, counts: dict[Worker, int]) -> None:
         async def send(order: Order) -> None:
             try:
                 if (claims := await self._orders.send(order)) is not None:

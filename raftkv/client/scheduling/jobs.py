@@ -184,8 +184,12 @@ class TakenJob:
         claim, sender = self._claim, self._client.sender
         seconds = sender.seconds(timeout)
         if not claim.is_ended:
-            claim.is_ending, claim.is_ended = not claim.is_over, True
-            await sender.run(lambda _: to_its_end(sender.home, partial(claim.end_with, work), patience_s=seconds))
+            try:
+                claim.is_ending, claim.is_ended = not claim.is_over, True
+                await sender.run(lambda _: to_its_end(sender.home, partial(claim.end_with, work), patience_s=seconds))
+            except BaseException:
+                claim.leave(work)  # It might not have begun.
+                raise
 
     async def _stop(self) -> None:
         """Return the job after an orderly stop, and those that an interrupted `done` has claimed."""

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -39,6 +40,8 @@ WORKER_BYTES_MAX: Final = 1024
 CLAIM_S: Final = 0.2
 """Time for a woken worker to claim its job, before another one is woken."""
 HEAD_START_S: Final = 0.03
+RECENT_MAX: Final = 64
+"""The claims of this many last woken workers count as those of their node."""
 LINGER_S: Final = 2.0
 """A queue is watched for this long after its last waiter, who usually returns after a job."""
 WAIT_MAX_S: Final = 600.0
@@ -109,7 +112,7 @@ class _Room:
         """By worker: until when its claim is expected, and for how many jobs."""
         self._seen = store_pb2.WaitForJobsResponse()
         self._is_stale = self._is_ended = False
-        self._last_winner: bytes | None = None
+        self._recent: deque[bytes] = deque(maxlen=RECENT_MAX)
         self._is_first = True
         """Whether a worker of this room has claimed the last job."""
         self._wakes_from = math.inf
@@ -173,9 +176,8 @@ class _Room:
 
     def _note_claim(self, token: bytes) -> None:
         worker = token.rpartition(b".")[0]
-        if self._woken.pop(worker, None) is not None:
-            self._last_winner = worker
-        self._is_first = worker == self._last_winner
+        self._woken.pop(worker, None)
+        self._is_first = worker in self._recent
 
     async def _look_again(self) -> None:
         try:
@@ -222,6 +224,7 @@ class _Room:
             if not waiter.result.done():
                 waiter.result.set_result(None)
                 self._woken[waiter.worker] = now + CLAIM_S, min(jobs, waiter.count)
+                self._recent.append(waiter.worker)
                 jobs -= waiter.count
         return min((until for until, _ in self._woken.values()), default=math.inf)
 
