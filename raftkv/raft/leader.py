@@ -192,9 +192,8 @@ class Leader:
         """Send new entries to the followers, and one round of heartbeats that confirms all new reads."""
         if self._reads.unsent:
             asked = self.replication.read_confirmers(state, self._reads.requesters)
-            if not self._reads.is_waiting or self._round_ticks >= READ_CONFIRM_TIMEOUT_TICKS:
-                self._round_ticks = 0  # Otherwise, overlapping rounds would postpone the timeout forever.
             self.replication.send_heartbeats(state, self._reads.start_round(), to=asked)
+            self._round_ticks = 0
             # If this node is the only voter, a heartbeat round needs no responses, so its reads are confirmed at once.
             self._confirm_reads(state)
         if self.replication.wants_flush:

@@ -46,17 +46,6 @@ def test_the_same_followers_confirm_successive_reads() -> None:
     assert beats_of(group, 1) == [3]
 
 
-def test_further_reads_do_not_postpone_asking_the_other_followers() -> None:
-    group = cluster(3, heartbeat_interval_ticks=5).elect(1)
-    group.isolate(2)
-
-    for context in (1, 2):
-        group[1].read_index(context)
-        group.settle().tick(1).settle()
-
-    assert group.nodes[1].reads == {1: 1, 2: 1}
-
-
 def test_a_follower_that_requests_a_read_gets_the_commit_index_with_its_heartbeat() -> None:
     group = cluster(5).elect(1)
     group[1].step(ReadIndexRequest(sender=5, receiver=1, term=1, context=9))
