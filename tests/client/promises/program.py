@@ -52,14 +52,15 @@ class Program:
         where = {"channels": self.channels} if self.channels else {"endpoints": self.endpoints}
         self.kv = connect(**where, timeout=self.timeout)
         self.steps = (AsyncSteps if self.is_async else BlockingSteps)(self.kv, self.random, self.name)
+        attacks = [one for one in self.steps.ATTACKS if one != "fork" or not self.has_channels]
+        self.plan = [(self.random.choice(attacks), self.steps.kind()) for _ in range(STEPS)]
+        self.history += map(" ".join, self.plan)
         self.steps.lent = await settled(self.kv.lease(LONG_TTL_S, timeout=SETUP_S))
         if self.random.random() < 0.7:  # The first call of a connection takes another way.
             await self.answer()
 
     async def attack(self):
-        attacks = [one for one in self.steps.ATTACKS if one != "fork" or not self.has_channels]
-        for attack, kind in [(self.random.choice(attacks), self.steps.kind()) for _ in range(STEPS)]:
-            self.history.append(f"{attack} {kind}")
+        for attack, kind in self.plan:
             began = time.monotonic()
             with suppress(raftkv.RequestError):
                 await settled(getattr(self.steps, attack)(kind))

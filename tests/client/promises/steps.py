@@ -87,7 +87,7 @@ class Steps:
 
 
 class BlockingSteps(Steps):
-    ATTACKS = ("abandon", "interrupt", "interrupt", "alarm", "reenter", "contend", "fork", "log")
+    ATTACKS = ("abandon", "interrupt", "interrupt_end", "alarm", "reenter", "contend", "fork", "log")
 
     def stream(self, kind):
         if kind == "job":
@@ -120,6 +120,12 @@ class BlockingSteps(Steps):
     def interrupt(self, kind):
         with suppress(Interrupt), at_step(self.random.randrange(200), interrupt):
             self.use(kind)
+
+    def interrupt_end(self, kind):
+        stream = self.stream(kind)
+        next(stream, None)
+        with suppress(Interrupt), at_step(int(self.random.expovariate(0.1)), interrupt):
+            next(stream, None)
 
     def alarm(self, kind):
         signal.signal(signal.SIGALRM, interrupt)
