@@ -23,6 +23,7 @@ from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
+from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.transaction import TxnOperation
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
@@ -63,10 +64,12 @@ class Jobs:
         sender, worker = self._client.sender, self._worker
         if is_loop and worker.is_stopped:
             return None
-        ticket = Ticket()
+        ticket, left_s = Ticket(), countdown(timeout)
         try:
             claim = worker.begin_next(ticket) or await sender.run(
-                lambda _: self._dispatcher().take(worker, ticket, timeout, is_loop=is_loop), is_repeatable=True
+                lambda _: self._dispatcher().take(worker, ticket, left_s(), is_loop=is_loop),
+                timeout,
+                is_repeatable=True,
             )
         except BaseException as error:
             ticket.is_void = True

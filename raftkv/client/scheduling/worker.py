@@ -40,6 +40,8 @@ TICK_S: Final = 0.1
 class Worker:
     """The lease and the claims of one queue object. Its jobs return to the queue if it is garbage-collected."""
 
+    _granting: asyncio.Future[AsyncLease] | None = None  # `__del__` also runs after an interrupted `__init__`.
+
     def __init__(self, sender: Sender, rules: AttemptRules, ttl: int) -> None:
         self.rules = rules
         self.ready: deque[Claim] = deque()
@@ -53,7 +55,6 @@ class Worker:
         self._home = sender.home
         self._timeout = sender.timeout
         self._ttl = ttl
-        self._granting: asyncio.Future[AsyncLease] | None = None
 
     def __del__(self) -> None:
         if (lease := self._granted()) is not None:

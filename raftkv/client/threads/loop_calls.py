@@ -94,6 +94,7 @@ class LoopCall(Generic[T]):
         # Delete the reference to the task here, on the event loop's thread. On the main thread, a signal handler could
         # raise an exception while Python frees the task, and Python would ignore this exception.
         self._task = None
+        del self._work  # It must not keep the objects of the program alive after the call has returned.
         if task.cancelled():
             self.waiter.set_exception(CancelledError())
         elif (error := task.exception()) is not None:
