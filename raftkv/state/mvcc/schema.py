@@ -64,12 +64,28 @@ LONG_INDEX_SALT, LONG_ORDER_SALT, LONG_LEASE_KEYS_SALT = 4, 5, 6
 SET_HASH_MASK = 2**64 - 1
 _SEAL = struct.Struct(">I")
 
+REUSED_VALUE_BYTES_MAX = 2048
+"""Larger values get a message of their own, because a message keeps all its former values in memory."""
+_serialize = KeyValue.SerializeToString
 
-def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
-    """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated."""
-    return KeyValue(
-        key=key, create_revision=create, mod_revision=mod, version=version, value=value, lease=lease
-    ).SerializeToString()
+
+def encode_key_value(
+    key: bytes, create: int, mod: int, version: int, value: bytes, lease: int, message: KeyValue | None = None
+) -> bytes:
+    """Return the stored form of a value: a serialized KeyValue, so that responses can be concatenated.
+
+    To save time, the calls for one batch can share a `message`, which is overwritten.
+    """
+    if message is None or len(value) > REUSED_VALUE_BYTES_MAX:
+        message = KeyValue()
+    # Assignments are faster than keyword arguments.
+    message.key = key
+    message.create_revision = create
+    message.mod_revision = mod
+    message.version = version
+    message.value = value
+    message.lease = lease
+    return _serialize(message)
 
 
 def seal(key: bytes, value: bytes) -> bytes:

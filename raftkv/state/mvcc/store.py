@@ -39,8 +39,10 @@ from raftkv.state.mvcc.schema import (
     REVISION_BYTES,
     SET_HASH_MASK,
     SWEPT_KEY,
+    TOMBSTONE,
     VERSION,
     VERSION_CHECKSUM,
+    VERSION_COUNT,
     encode_key_value,
     seal,
     unseal,
@@ -357,7 +359,7 @@ class Store:
 
     def put_all(self, puts: Sequence[Put]) -> None:
         """Store several values in the current write, which takes two thirds of the time of calling `put` for each."""
-        if len(puts) == 1 or len(max(map(_key_of, puts), key=len)) > KEY_BYTES_MAX:
+        if len(puts) == 1 or max(map(len, map(_key_of, puts))) > KEY_BYTES_MAX:
             for key, value, lease in puts:
                 self.put(key, value, lease)
             return
@@ -384,7 +386,7 @@ class Store:
         seek, last_version, found_version, put_version = index.seek, index.last_version, index.found_version, index.put
         blocks, creation_orders, queue_heads = self.blocks or None, self.creation_orders or None, self.queue_heads
         values: list[tuple[bytes, bytes]] = []
-        hashes = 0
+        hashes, message = 0, KeyValue()
         for (key, value, lease), (main, sub) in zip(puts, revisions, strict=True):
             version = former = 0
             if seek(key):
@@ -395,7 +397,7 @@ class Store:
                 create = main
             if former != lease:
                 self._move_to_lease(key, former, lease)
-            stored = encode_key_value(key, create, main, version, value, lease)
+            stored = encode_key_value(key, create, main, version, value, lease, message)
             packed = _pack_version(main, sub, create, version, lease, crc32(stored))
             values.append((packed[:REVISION_BYTES], stored))
             put_version(key, packed)
@@ -672,7 +674,7 @@ class Store:
             return None
         index.last_version()
         packed = index.found_version()
-        return packed if _unpack_version(packed)[3] else None
+        return None if packed[VERSION_COUNT] == TOMBSTONE else packed
 
     def version_at(self, key: bytes, revision: int) -> bytes | None:
         """Return the packed version of a key at `revision`, which must not be compacted; None if it did not exist."""

@@ -22,6 +22,8 @@ def test_a_stored_value_is_a_serialized_key_value(number, value, lease):
     )
 
     assert encode_key_value(key, number, number, number, value, lease) == expected.SerializeToString()
+    used = mvcc_pb2.KeyValue(key=b"old", create_revision=3, mod_revision=4, version=2, value=b"old", lease=5)
+    assert encode_key_value(key, number, number, number, value, lease, used) == expected.SerializeToString()
 
 
 @pytest.mark.parametrize("revision", NUMBERS)
