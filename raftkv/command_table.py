@@ -47,11 +47,12 @@ class MemberCommand:
 
 def txn_weight(request: rpc_pb2.TxnRequest) -> int:
     """Estimate how long it takes to apply a transaction with its nested transactions, as a number of plain puts."""
-    operations = [operation for branch in (request.success, request.failure) for operation in branch]
-    weight = len(request.compare) + OPERATION_WEIGHT * len(operations)
-    for operation in operations:
-        if operation.HasField("request_txn"):
-            weight += txn_weight(operation.request_txn)
+    weight, has_field = len(request.compare), rpc_pb2.RequestOp.HasField
+    for branch in filter(None, (request.success, request.failure)):
+        weight += OPERATION_WEIGHT * len(branch)
+        for operation in branch:
+            if has_field(operation, "request_txn"):
+                weight += txn_weight(operation.request_txn)
     return weight
 
 

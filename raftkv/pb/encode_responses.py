@@ -28,6 +28,14 @@ _PUT_HEADS: Final = [
 """The tags and lengths that precede `answers.put.header.revision` in a BatchResponse, by the size of the revision.
 The 3 bytes are the tag and the length of the header, and the tag of the revision.
 """
+_REVISION_HEADS: Final = [tags.field(tags.HEADER, tags.HEADER_REVISION, size) for size in range(VARINT_BYTES_MAX + 1)]
+"""The same for `header.revision` in any response."""
+_PUT_RESULT_HEADS: Final = [
+    tags.nested_head(tags.TXN_RESULTS, tags.RESULT_PUT, len(head) + size) + head
+    for size, head in enumerate(_REVISION_HEADS)
+]
+"""The same for `responses.response_put.header.revision` in a TxnResponse."""
+_SUCCEEDED: Final = rpc_pb2.TxnResponse(succeeded=True).SerializeToString()
 _COUNT_ONE: Final = tags.RANGE_COUNT + varint(1)
 _TYPE_DELETE: Final = mvcc_pb2.Event(type=mvcc_pb2.Event.DELETE).SerializeToString()
 
@@ -57,6 +65,18 @@ def _header_around_revision(cluster_id: int, member_id: int, term: int) -> tuple
 def previous_head(size: int) -> bytes:
     """Return the head of a KeyValue in `DeleteRangeResponse.prev_kvs`."""
     return tags.DELETE_PREVIOUS + varint(size)
+
+
+def txn_start(revision: int, *, succeeded: bool) -> bytes:
+    """Return a TxnResponse without results, whose header has only the revision."""
+    encoded = rare_varint(revision)
+    return _REVISION_HEADS[len(encoded)] + encoded + (_SUCCEEDED if succeeded else b"")
+
+
+def put_result(revision: int) -> bytes:
+    """Return the result of a put without options in a TxnResponse."""
+    encoded = rare_varint(revision)
+    return _PUT_RESULT_HEADS[len(encoded)] + encoded
 
 
 def result_head(operation: str, size: int) -> bytes:

@@ -25,7 +25,7 @@ from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import answered, header_bytes, read_all, read_bytes, submit_all
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
-from raftkv.state.mvcc.commands import is_compare_and_put, is_readonly, is_serializable
+from raftkv.state.mvcc.commands import as_compare_and_put, is_readonly, is_serializable
 
 DELETES_AT_ONCE: Final = 16
 """Maximum number of range deletions in flight. Once a deletion is in the log, it delays all later writes, and must be
@@ -148,7 +148,7 @@ class KvService:
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
         """Return a command for a txn that writes, or the txn itself if it only reads; None if it might take long."""
-        if is_compare_and_put(request) and _only_gets(request.failure, 1) and not request.usesReserve:
+        if as_compare_and_put(request) and _only_gets(request.failure, 1) and not request.usesReserve:
             # This txn is valid. Its general checks would take ten times as long as recognizing it.
             txn = request.SerializeToString()
             commands = command_head("txn", len(txn)) + txn
@@ -186,10 +186,10 @@ class KvService:
         weight = txn_weight(request)
         if weight > GROUPED_WEIGHT_MAX:
             await self._pace.turn()
-        if not is_readonly(request):
+        if not (only_reads := is_readonly(request)):
             await self._limits.catch_up(self._node, timeout_s=context.hold_s)
         commands = self._checked(txn=request)
-        if is_readonly(request):
+        if only_reads:
             return await self._read(request, context, is_local=is_serializable(request), weight=READ_WEIGHT)
         return await self._submit(commands, context, operations=weight)
 
@@ -255,7 +255,7 @@ def _only_gets(branch: Sequence[rpc_pb2.RequestOp], count_max: int) -> bool:
     """Return whether a branch of a txn has nothing but up to `count_max` linearizable gets of single keys."""
     if len(branch) > count_max:
         return False
-    for operation in branch:
+    for operation in branch[:]:  # A slice avoids the IndexError that ends each loop over a repeated field.
         get = operation.request_range  # If the operation is no range request, this message is empty.
         if not get.key or get.range_end or get.serializable or get.sort_order or get.sort_target:
             return False

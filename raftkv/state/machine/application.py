@@ -30,6 +30,7 @@ from raftkv.state.mvcc.work_limit import Allowances
 from raftkv.version import LONG_KEYS, ONE_HISTORY, OWN_ANSWERS, SELF_REPAIR
 
 _parse_batch = store_pb2.CommandBatch.FromString
+_kind_of = store_pb2.Command.WhichOneof
 OPERATIONS_PER_STEP = 500
 """A batch pauses between two commands once its txns have had this many operations (about 10 ms), so that short reads
 can run.
@@ -101,19 +102,26 @@ class Application:
         answers: list[Answer] = []
         operations_done = 0
         for command, caller in zip(commands, _callers_of(batch), strict=False):
-            if command.HasField("put") and (revision := self._apply_plain_put(store, command, caller)):
+            operation = _kind_of(command, "operation")
+            if operation == "put" and (revision := self._apply_plain_put(store, command, caller)):
                 if is_wanted:
                     answers.append(put_response(revision))
                 continue
             if allowances is None:
                 allowances = Allowances.of(self.records.cluster_version)
-            answer = yield from self._apply_command(store, command, caller, is_wanted, entry.term, allowances)
-            operations_done += len(command.txn.success) + len(command.txn.failure)
+            if operation == "txn":
+                txn = command.txn
+                # While these variables exist, protobuf reuses their objects instead of creating new ones.
+                success, failure = txn.success, txn.failure
+                operations_done += len(success) + len(failure)
+            answer = yield from self._apply_command(
+                store, command, operation, caller, is_wanted, entry.term, allowances
+            )
             if operations_done >= OPERATIONS_PER_STEP:
                 operations_done = 0
                 yield
             if is_wanted:
-                if isinstance(answer, store_pb2.LockResponse) and not command.lock.leaves:
+                if operation == "lock" and isinstance(answer, store_pb2.LockResponse) and not command.lock.leaves:
                     answer.key_count = queue_length(store, command.lock, answer.create_revision)
                 answers.append(_need(answer))
         return AppliedBatch(sequence, answers) if is_wanted else None
@@ -165,12 +173,12 @@ class Application:
         self,
         store: Store,
         command: store_pb2.Command,
+        operation: str | None,
         caller: Caller,
         wanted: bool,
         term: int,
         allowances: Allowances,
     ) -> Steps[Answer | None]:
-        operation = command.WhichOneof("operation")
         if command.session and operation in _ONCE:
             return (yield from self._apply_once(store, command, caller, operation, term, allowances))
         if (refusal := self._refusal(store, command, caller)) is not None:

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import groupby
-from typing import TypeVar, cast
+from operator import eq, gt, lt, ne
+from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -33,7 +33,7 @@ from raftkv.errors import (
     NotFound,
 )
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
-from raftkv.pb.encode_responses import previous_head
+from raftkv.pb.encode_responses import previous_head, put_result, txn_start
 from raftkv.state.mvcc.responses import (
     LARGE_BYTES,
     NO_RESULT,
@@ -49,6 +49,8 @@ from raftkv.state.mvcc.work_limit import Allowance
 _unpack_version = VERSION.unpack
 _parse_key_value = mvcc_pb2.KeyValue.FromString
 _new_put_response = rpc_pb2.PutResponse
+_parse_txn_response = rpc_pb2.TxnResponse.FromString
+_kind_of = rpc_pb2.RequestOp.WhichOneof  # Looking up a method on a message takes half as long as calling it.
 _M = TypeVar("_M", bound=Message)
 
 SLICES_PER_STEP = 10
@@ -130,7 +132,9 @@ def delete_range_in_steps(
         answers.check_answer()
     response = rpc_pb2.DeleteRangeResponse(deleted=deleted)
     response.header.revision = revision
-    return _completed(response, previous, revision)
+    if previous is None:
+        return response
+    return _completed(rpc_pb2.DeleteRangeResponse, response.SerializeToString(), previous, revision)
 
 
 def _delete_range(
@@ -199,10 +203,23 @@ class _Plan:
     steps: list[_Step]
 
 
-_Step = Put | rpc_pb2.PutRequest | rpc_pb2.RangeRequest | rpc_pb2.DeleteRangeRequest | _Plan | None
-"""One operation that a txn will execute. A `PutRequest` stands for a put that must read the previous version of its
-key, and None for an operation without effect.
+_Step = list[Put] | rpc_pb2.PutRequest | rpc_pb2.RangeRequest | rpc_pb2.DeleteRangeRequest | _Plan | None
+"""One operation that a txn will execute, or a list of consecutive puts without options. A `PutRequest` stands for a put
+that must read the previous version of its key, and None for an operation without effect.
 """
+
+
+@dataclass(slots=True)
+class _Checks:
+    """The operations of a plan and its nested plans that can make the txn fail, each kind in the order of execution."""
+
+    deletions: list[rpc_pb2.DeleteRangeRequest]
+    puts: list[rpc_pb2.PutRequest]
+    ranges: list[rpc_pb2.RangeRequest]
+    returns_previous: bool = False
+    """Whether a deletion returns its keys."""
+    operation_count: int = 0
+    """Number of all operations, including those that cannot fail."""
 
 
 def txn_in_steps(
@@ -219,53 +236,44 @@ def txn_in_steps(
         ResourceExhausted: either the txn was applied, but the response is too large, or the txn was not applied,
             because earlier commands in the log entry have used up the work limit (`work_limit`).
     """
-    if is_compare_and_put(request) and (revision := _compare_and_put(store, request, work)):
-        return _put_succeeded(revision) if wanted else None
+    if (parts := as_compare_and_put(request)) and (revision := _compare_and_put(store, *parts, work)):
+        return _parse_txn_response(txn_start(revision, succeeded=True) + put_result(revision)) if wanted else None
     work.begin()
-    plan = yield from _plan(store, request, work)
-    steps = list(_flat(plan))
-    deletions = [step for step in steps if isinstance(step, rpc_pb2.DeleteRangeRequest)]
-    yield from work.check_deletions(store, [deletion for deletion in deletions if deletion.range_end])
-    returns_keys = any(deletion.prev_kv for deletion in deletions)
-    for step in steps:
-        if isinstance(step, tuple):
-            key, _, lease = step
-            _check_put(store, key, lease)
-        elif isinstance(step, rpc_pb2.PutRequest):
-            _check_put(store, step.key, step.lease, needs_previous=step.ignore_value or step.ignore_lease)
-    for step in steps:
-        if isinstance(step, rpc_pb2.RangeRequest):
-            check_range(store, step, store.revision)
-            returns_keys = True
-    store.operation_counts.txns += len(steps) > 1
+    checks = _Checks([], [], [])
+    plan = yield from _plan(store, request, work, checks)
+    if checks.deletions:
+        yield from work.check_deletions(store, checks.deletions)
+    for put in checks.puts:
+        _check_put(store, put.key, put.lease, needs_previous=put.ignore_value or put.ignore_lease)
+    for read in checks.ranges:
+        check_range(store, read, store.revision)
+    store.operation_counts.txns += checks.operation_count > 1
     results = ResponseParts() if wanted else None
     yield from _run(store, plan, results, work, answers)
     revision = store.end_write()
     if results is None:
         return None
-    if returns_keys:
+    if checks.ranges or checks.returns_previous:
         answers.check_answer()
-    response = rpc_pb2.TxnResponse(succeeded=plan.succeeded)
-    response.header.revision = revision
-    return _completed(response, results, revision)
+    return _completed(rpc_pb2.TxnResponse, txn_start(revision, succeeded=plan.succeeded), results, revision)
 
 
-def is_compare_and_put(request: rpc_pb2.TxnRequest) -> bool:
-    """Return whether a txn compares a number of one key, and if that holds, only puts a key without options. Nearly all
-    writes of Kubernetes and of optimistic updates have this form.
+def as_compare_and_put(request: rpc_pb2.TxnRequest) -> tuple[rpc_pb2.Compare, rpc_pb2.PutRequest] | None:
+    """Return the comparison and the put if a txn compares a number of one key, and if that holds, only puts a key
+    without options. Nearly all writes of Kubernetes and of optimistic updates have this form.
     """
-    compares, success = request.compare, request.success
-    if len(compares) != 1 or len(success) != 1:
-        return False
-    put = success[0].request_put
-    return _is_one_number(compares[0]) and 0 < len(put.key) <= KEY_BYTES_MAX and not reads_previous(put)
+    if len(success := request.success) != 1 or len(compares := request.compare) != 1:
+        return None
+    compare, put = compares[0], success[0].request_put
+    if _is_one_number(compare) and 0 < len(put.key) <= KEY_BYTES_MAX and not reads_previous(put):
+        return compare, put
+    return None
 
 
-def _compare_and_put(store: Store, request: rpc_pb2.TxnRequest, work: Allowance) -> int:
-    """Apply a txn that `is_compare_and_put`, and return its revision. This takes a third of the time of the general way.
-    Returns 0, and changes nothing, if the comparison or the put might fail.
+def _compare_and_put(store: Store, compare: rpc_pb2.Compare, put: rpc_pb2.PutRequest, work: Allowance) -> int:
+    """Apply the result of `as_compare_and_put` without a plan, and return its revision. Returns 0, and changes nothing,
+    if the comparison or the put might fail.
     """
-    compare, put = request.compare[0], request.success[0].request_put
     packed, lease = store.latest(compare.key), put.lease
     holds = _holds_for(compare, packed)
     if not holds or (lease and not store.leases.exists(lease)) or not work.count_comparison(packed is not None):
@@ -274,21 +282,10 @@ def _compare_and_put(store: Store, request: rpc_pb2.TxnRequest, work: Allowance)
     return store.end_write()
 
 
-def _put_succeeded(revision: int) -> rpc_pb2.TxnResponse:
-    response = rpc_pb2.TxnResponse(succeeded=True)
-    response.header.revision = response.responses.add().response_put.header.revision = revision
-    return response
-
-
-def _completed(response: _M, rest: ResponseParts | None, revision: int) -> _M | LargeResponse:
-    """Append the remaining serialized fields to a response."""
-    if rest is None:
-        return response
-    pieces = rest.all()
-    if rest.size >= LARGE_BYTES:
-        return LargeResponse([response.SerializeToString(), *pieces], revision)
-    response.MergeFromString(b"".join(pieces))
-    return response
+def _completed(kind: type[_M], start: bytes, rest: ResponseParts, revision: int) -> _M | LargeResponse:
+    """Return a response, given its first and its remaining serialized fields."""
+    pieces = [start, *rest.all()]
+    return LargeResponse(pieces, revision) if rest.size >= LARGE_BYTES else kind.FromString(b"".join(pieces))
 
 
 def is_readonly(request: rpc_pb2.TxnRequest) -> bool:
@@ -306,28 +303,39 @@ def is_serializable(request: rpc_pb2.TxnRequest) -> bool:
     return bool(operations) and all(op.request_range.serializable for op in operations)
 
 
-def _plan(store: Store, request: rpc_pb2.TxnRequest, work: Allowance) -> Steps[_Plan]:
+def _plan(store: Store, request: rpc_pb2.TxnRequest, work: Allowance, checks: _Checks) -> Steps[_Plan]:
+    """Choose the branches of a txn, and add their operations to `checks`."""
     succeeded = yield from succeeds(store, request, work, store.revision)
+    operations = request.success if succeeded else request.failure
+    checks.operation_count += len(operations)
     steps: list[_Step] = []
-    for operation in request.success if succeeded else request.failure:
-        kind = operation.WhichOneof("request")
+    puts: list[Put] = []
+    for operation in operations:
+        kind = _kind_of(operation, "request")
+        if kind == "request_put" and not reads_previous(put := operation.request_put):
+            key, lease = put.key, put.lease
+            if lease or not 0 < len(key) <= KEY_BYTES_MAX:
+                checks.puts.append(put)
+            if not puts:
+                steps.append(puts)
+            puts.append((key, put.value, lease))
+            continue
+        puts = []
+        step = getattr(operation, kind) if kind else None
         if kind == "request_put":
-            put = operation.request_put
-            steps.append(put if reads_previous(put) else (put.key, put.value, put.lease))
+            checks.puts.append(operation.request_put)
+        elif kind == "request_range":
+            checks.ranges.append(operation.request_range)
+        elif kind == "request_delete_range":
+            deletion = operation.request_delete_range
+            checks.returns_previous |= deletion.prev_kv
+            if deletion.range_end:
+                checks.deletions.append(deletion)
         elif kind == "request_txn":
-            steps.append((yield from _plan(store, operation.request_txn, work)))
-        else:
-            steps.append(getattr(operation, kind) if kind else None)
+            checks.operation_count -= 1  # Only its operations count.
+            step = yield from _plan(store, operation.request_txn, work, checks)
+        steps.append(step)
     return _Plan(succeeded, steps)
-
-
-def _flat(plan: _Plan) -> Iterator[_Step]:
-    """Return the operations of a txn, including nested ones."""
-    for step in plan.steps:
-        if isinstance(step, _Plan):
-            yield from _flat(step)
-        else:
-            yield step
 
 
 def check_range(store: Store, request: rpc_pb2.RangeRequest, present: int) -> None:
@@ -342,22 +350,17 @@ def check_range(store: Store, request: rpc_pb2.RangeRequest, present: int) -> No
 
 def _run(store: Store, plan: _Plan, results: ResponseParts | None, work: Allowance, answers: Allowance) -> Steps[None]:
     """Execute the operations of a checked txn, and append their results to `results` unless it is None."""
-    for kind, steps in groupby(plan.steps, key=type):
-        if kind is tuple:
-            puts = cast("list[Put]", list(steps))
-            store.put_all(puts)
+    for step in plan.steps:
+        if isinstance(step, list):
+            store.put_all(step)
             if results is not None:
-                answer = rpc_pb2.TxnResponse()
-                answer.responses.add().response_put.header.revision = store.read_revision
-                results.add(answer.SerializeToString() * len(puts))
-            continue
-        for step in steps:
-            if isinstance(step, rpc_pb2.DeleteRangeRequest) and not (step.range_end or step.prev_kv):
-                deleted = _delete_key(store, step.key, work) is not None
-                if results is not None:
-                    results.add(_deletion_result(store.read_revision, int(deleted)))
-            else:
-                yield from _run_step(store, step, results, work, answers)
+                results.add(put_result(store.read_revision) * len(step))
+        elif isinstance(step, rpc_pb2.DeleteRangeRequest) and not (step.range_end or step.prev_kv):
+            deleted = _delete_key(store, step.key, work) is not None
+            if results is not None:
+                results.add(_deletion_result(store.read_revision, int(deleted)))
+        else:
+            yield from _run_step(store, step, results, work, answers)
 
 
 @lru_cache(maxsize=4)
@@ -431,6 +434,20 @@ def _put_in_txn(store: Store, request: rpc_pb2.PutRequest, *, wanted: bool) -> r
 
 Compare = rpc_pb2.Compare
 
+_NUMBERS = {
+    Compare.MOD: (0, "mod_revision"),
+    Compare.CREATE: (2, "create_revision"),
+    Compare.VERSION: (3, "version"),
+    Compare.LEASE: (4, "lease"),
+}
+"""For each target of a comparison, its position in `schema.VERSION`, and the field with the expected number."""
+_OPERATORS: dict[int, Callable[..., bool]] = {
+    Compare.EQUAL: eq,
+    Compare.NOT_EQUAL: ne,
+    Compare.GREATER: gt,
+    Compare.LESS: lt,
+}
+
 
 def succeeds(store: Store, request: rpc_pb2.TxnRequest, work: Allowance, revision: int) -> Generator[bytes, None, bool]:
     """Return whether all comparisons of a txn hold at `revision`, in steps; see `Allowance.match_in_steps`."""
@@ -485,38 +502,20 @@ def _holds_without_keys(compare: rpc_pb2.Compare) -> bool:
 def _compare_value(compare: rpc_pb2.Compare, stored: bytes) -> bool:
     actual = _parse_key_value(stored).value
     expected = compare.value if compare.WhichOneof("target_union") == "value" else b""
-    return _matches(compare, (actual > expected) - (actual < expected))
+    return _matches(compare, actual, expected)
 
 
 def _compare_numbers(compare: rpc_pb2.Compare, version: tuple[int, ...]) -> bool:
     """Compare numbers. If the compare request contains no number for its target, compare the target with 0."""
-    mod, _, create, count, lease, _ = version
-    match compare.target:
-        case Compare.VERSION:
-            actual, expected = count, compare.version
-        case Compare.CREATE:
-            actual, expected = create, compare.create_revision
-        case Compare.MOD:
-            actual, expected = mod, compare.mod_revision
-        case Compare.LEASE:
-            actual, expected = lease, compare.lease
-        case _:
-            # For an unknown compare target, both sides of the comparison are 0, and therefore equal.
-            actual, expected = 0, 0
-    return _matches(compare, (actual > expected) - (actual < expected))
+    if (number := _NUMBERS.get(compare.target)) is None:
+        return _matches(compare, 0, 0)  # For an unknown target, both sides are equal.
+    position, field = number
+    return _matches(compare, version[position], getattr(compare, field))
 
 
-def _matches(compare: rpc_pb2.Compare, sign: int) -> bool:
-    match compare.result:
-        case Compare.EQUAL:
-            return sign == 0
-        case Compare.NOT_EQUAL:
-            return sign != 0
-        case Compare.GREATER:
-            return sign > 0
-        case Compare.LESS:
-            return sign < 0
-    return True  # A comparison with an unknown operator succeeds.
+def _matches(compare: rpc_pb2.Compare, actual: int | bytes, expected: int | bytes) -> bool:
+    holds = _OPERATORS.get(compare.result)
+    return holds is None or holds(actual, expected)  # A comparison with an unknown operator succeeds.
 
 
 # --- compaction -------------------------------------------------------------------------------------------------------

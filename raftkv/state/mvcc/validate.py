@@ -42,6 +42,7 @@ FROM_KEY = b"\0"
 Interval = tuple[bytes, bytes]
 """The range of keys in a deletion: the first key, and the exclusive end, which can be `FROM_KEY`."""
 
+_kind_of = rpc_pb2.RequestOp.WhichOneof
 _SORT_ORDERS = frozenset(rpc_pb2.RangeRequest.SortOrder.values())
 _SORT_TARGETS = frozenset(rpc_pb2.RangeRequest.SortTarget.values())
 
@@ -80,9 +81,9 @@ def check_txn(request: rpc_pb2.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> No
     Raises:
         InvalidArgument: for example, a key is put twice, or put and deleted, on one path through the txn.
     """
-    success, failure = _TxnCheck(TXN_OPS_TOTAL * max_txn_ops).check(request, max_txn_ops)
-    _changes(success)
-    _changes(failure)
+    for branch in _TxnCheck(TXN_OPS_TOTAL * max_txn_ops).check(request, max_txn_ops):
+        if branch.puts or branch.nested:  # Every conflict involves a put.
+            _changes(branch)
 
 
 def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) -> None:
@@ -151,32 +152,33 @@ class _TxnCheck:
 
     def check(self, txn: rpc_pb2.TxnRequest, max_txn_ops: int, nesting: int = 0) -> tuple[_Branch, _Branch]:
         """Check a txn with all nested txns, and return the changes of its `success` and `failure` branches."""
-        counts = len(txn.compare), len(txn.success), len(txn.failure)
+        compares, success, failure = txn.compare, txn.success, txn.failure
+        counts = len(compares), len(success), len(failure)
         self._left -= sum(counts)
         if nesting > TXN_NESTING_MAX:
             raise InvalidArgument(NESTED_TOO_DEEPLY)
         if self._left < 0 or max(counts) > max_txn_ops:
             raise InvalidArgument(TOO_MANY_OPERATIONS)
-        if not all(compare.key for compare in txn.compare):
+        if compares and not all(compare.key for compare in compares):
             raise InvalidArgument(KEY_NOT_PROVIDED)
         left = max_txn_ops - max(counts)
-        return self._branch(txn.success, left, nesting), self._branch(txn.failure, left, nesting)
+        return self._branch(success, left, nesting), self._branch(failure, left, nesting)
 
     def _branch(self, operations: Sequence[rpc_pb2.RequestOp], max_txn_ops: int, nesting: int) -> _Branch:
         found = _Branch()
-        for operation in operations:
-            match operation.WhichOneof("request"):
+        for operation in operations or ():  # A loop over an empty repeated field takes a microsecond.
+            match _kind_of(operation, "request"):
                 case "request_put":
                     put = operation.request_put
-                    check_put(put)
-                    found.puts.append(put.key)
-                    if put.ignore_value or put.ignore_lease:
-                        found.kept.add(put.key)
+                    found.puts.append(key := put.key)
+                    if not key or put.ignore_value or put.ignore_lease:  # Any other put is valid.
+                        check_put(put)
+                        found.kept.add(key)
                 case "request_range":
                     check_range(operation.request_range)
                 case "request_delete_range":
-                    check_delete_range(operation.request_delete_range)
-                    found.deletes.append(_interval(operation.request_delete_range))
+                    check_delete_range(deletion := operation.request_delete_range)
+                    found.deletes.append(_interval(deletion))
                 case "request_txn":
                     found.nested.append(self.check(operation.request_txn, max_txn_ops, nesting + 1))
                 case _:

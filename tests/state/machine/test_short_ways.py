@@ -23,7 +23,7 @@ from tests.state.machine.test_plain_puts import numbered
 def without_short_ways(patch):
     patch.setattr(application, "plain_puts", lambda *_: None)
     patch.setattr(application, "is_plain", lambda _: False)
-    patch.setattr(mvcc_commands, "is_compare_and_put", lambda _: False)
+    patch.setattr(mvcc_commands, "as_compare_and_put", lambda _: None)
     patch.setattr(mvcc_commands, "_is_one_number", lambda _: False)
     patch.setattr(mvcc_commands, "reads_previous", lambda _: True)
     patch.setattr(reading, "_is_plain_get", lambda _: False)
