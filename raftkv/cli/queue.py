@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -20,10 +20,12 @@ from raftkv.cli.clients import client_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, OneOf, Settings, flag, wants_json
+from raftkv.errors import PermissionDenied
 
 if TYPE_CHECKING:
     from raftkv.client import JobInfo, JobQueue
     from raftkv.client.scheduling.job_listing import JobState
+    from raftkv.client.scheduling.queue_survey import QueueSummary
     from raftkv.client.scheduling.registry import StoredSchedule
 
 STATE: Final = OneOf("waiting", "running", "delayed", "failed")
@@ -31,12 +33,12 @@ CELL_CHARACTERS_MAX: Final = 60
 ROWS_AT_A_TIME: Final = 1000
 """A long list is printed in parts of this size, so that it needs little memory."""
 CONCURRENT_CHANGES: Final = 32
-HOW_TO_FIND: Final = (
-    "queues are not registered, but this shows the keys of their jobs: "
-    "raftkv get '' --prefix --keys-only | grep -E '/(jobs|jobs.delayed|failed)/'"
-)
+HOW_TO_FIND: Final = '"raftkv queue count" shows all queues that have jobs'
 
-COUNT_EXAMPLES = "raftkv queue count mails\n"
+COUNT_EXAMPLES = """
+raftkv queue count                              all queues that have jobs
+raftkv queue count mails
+"""
 LIST_EXAMPLES = """
 raftkv queue list mails --state failed
 raftkv queue list mails --limit 0 -w json       all jobs, as one JSON object per line
@@ -60,10 +62,16 @@ queue = LazyGroup(
 )
 
 
-@queue.subcommand("count", "Count the jobs of a queue by state.", examples=COUNT_EXAMPLES)
-@takes("QUEUE", f"queue count takes the name of one queue; {HOW_TO_FIND}")
+@queue.subcommand("count", "Count the jobs of one or all queues by state.", examples=COUNT_EXAMPLES)
+@takes("[QUEUE]", "queue count takes the name of one queue, or none for all queues")
 def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
-    """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay."""
+    """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay.
+
+    Without a name, show each queue that has jobs, with the age of its oldest waiting job. This searches all keys.
+    """
+    if not arguments:
+        _count_all(settings)
+        return
     is_json = wants_json(settings)
     with _opened(settings, arguments[0]) as jobs:
         counts = jobs.counts()
@@ -171,6 +179,25 @@ def queue_schedules(settings: Settings) -> None:
         _echo_table(headings, map(_schedule_row, schedules), "there are no schedules")
 
 
+def _count_all(settings: Settings) -> None:
+    is_json = wants_json(settings)
+
+    from raftkv.client.scheduling.queue_survey import survey
+    from raftkv.client.threads.forwarding import finished
+
+    with client_of(settings) as kv:
+        try:
+            queues = finished(survey(kv.sender))
+        except PermissionDenied:
+            raise Failure("permission denied: finding all queues needs read access to all keys; name a queue") from None
+    if is_json:
+        for one in queues:
+            _echo_json(dict([("name", one.name), *one.counts.items()], oldest_waiting_s=one.oldest_waiting_s))
+    else:
+        headings = ("QUEUE", "WAITING", "RUNNING", "DELAYED", "FAILED", "OLDEST WAITING")
+        _echo_table(headings, map(_queue_row, queues), "no queue has jobs")
+
+
 @contextmanager
 def _opened(settings: Settings, name: str) -> Iterator[JobQueue]:
     with client_of(settings) as kv:
@@ -228,6 +255,11 @@ def _fields(job: JobInfo) -> dict[str, Any]:
 def _job_row(job: JobInfo) -> tuple[object, ...]:
     value = job.value[: 4 * CELL_CHARACTERS_MAX + 1].decode(errors="backslashreplace")
     return job.id, job.state, job.attempts, job.due_at or job.failed_at, job.worker, _cut(value), _cut(job.error or "")
+
+
+def _queue_row(summary: QueueSummary) -> tuple[object, ...]:
+    age_s = summary.oldest_waiting_s
+    return summary.name, *summary.counts.values(), None if age_s is None else timedelta(seconds=int(age_s))
 
 
 def _schedule_row(schedule: StoredSchedule) -> tuple[object, ...]:

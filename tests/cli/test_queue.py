@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 import uuid
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -60,9 +61,38 @@ def test_a_missing_or_unknown_name_gets_a_hint_on_stderr(call: Command, name: st
     unknown = call("count", "typo")
 
     assert (unknown.code, unknown.out) == (0, b"0 waiting, 0 running, 0 delayed, 0 failed\n")
-    assert b"queues are not registered" in unknown.err
-    assert b"queues are not registered" in call("list").err
+    assert b"shows all queues" in unknown.err
+    assert b"shows all queues" in call("list").err
     assert call("count", name).err == b""
+
+
+def test_count_without_a_name_shows_each_queue_that_has_jobs(call, kv, name):
+    backlog, failing = kv.queue(f"{name}/a"), kv.queue(f"{name}/b", attempts=1)
+    for _ in range(6):
+        kv.txn().then(*(backlog.adding("") for _ in range(100))).commit()
+    failing.put("", id="x/y")
+    failing.get(timeout=WAIT_S).fail("no route")
+    kv.queue(f"{name}/c").put("", delay=3600)
+    kv.put_many({f"{name}/data/{part}/1": "" for part in ("jobs", "failed")})
+
+    rows = [line.split() for line in call("count").out.decode().splitlines() if line.startswith(name)]
+
+    assert [(row[0].removeprefix(name), *map(int, row[1:5]), row[5] != "-") for row in rows] == [
+        ("", 1, 0, 1, 2, True),
+        ("/a", 600, 0, 0, 0, True),
+        ("/b", 0, 0, 0, 1, False),
+        ("/c", 0, 0, 1, 0, False),
+    ]
+
+
+def test_the_age_of_a_queue_is_that_of_its_oldest_waiting_job(call, kv):
+    keys = [f"{time.time_ns() - hours * 3600 * 10**9:016x}-00000000" for hours in (3, 2, 1)]
+    kv.put_many({f"aged/jobs/{key}": "" for key in keys} | {f"aged/taken/{keys[0]}": "worker"})
+
+    (found,) = (one for one in map(json.loads, call("count", "-w", "json").out.splitlines()) if one["name"] == "aged")
+
+    assert found.pop("oldest_waiting_s") // 3600 == 2
+    assert found == {"name": "aged", "waiting": 2, "running": 1, "delayed": 0, "failed": 0}
 
 
 def test_list_says_when_its_limit_hides_jobs(call: Command, name: str) -> None:
