@@ -40,6 +40,8 @@ COMPOUND_COMMANDS: Final = 9
 """From this cluster version on, one command increments a counter, or takes or releases a lock."""
 JOB_CLAIMS: Final = 10
 """From this cluster version on, the store hands out the jobs of a queue."""
+WAITING_FOR_TURNS: Final = 10
+"""From this cluster version on, all members let clients wait for a lock with one call."""
 CLUSTER_VERSION: Final = 10
 """The highest *cluster version* that this release supports.
 

@@ -63,6 +63,7 @@ RESIGN = "/v3electionpb.Election/Resign"
 
 BATCHES = "/raftkv.store.Store/Batches"
 WAIT_FOR_JOBS = "/raftkv.store.Store/WaitForJobs"
+WAIT_FOR_TURN = "/raftkv.store.Store/WaitForTurn"
 OPEN_SESSION = "/raftkv.store.Store/OpenSession"
 FLIGHT_RECORD = "/raftkv.flight.Flight/Record"
 NODE_REPORT = "/raftkv.report.Report/Node"

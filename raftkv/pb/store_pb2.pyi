@@ -131,6 +131,24 @@ class LockResponse(_message.Message):
     key_count: int
     def __init__(self, create_revision: _Optional[int] = ..., ttl: _Optional[int] = ..., key_count: _Optional[int] = ...) -> None: ...
 
+class WaitForTurnRequest(_message.Message):
+    __slots__ = ("prefix", "lease", "create_revision", "slots")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    LEASE_FIELD_NUMBER: _ClassVar[int]
+    CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    SLOTS_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    lease: int
+    create_revision: int
+    slots: int
+    def __init__(self, prefix: _Optional[bytes] = ..., lease: _Optional[int] = ..., create_revision: _Optional[int] = ..., slots: _Optional[int] = ...) -> None: ...
+
+class WaitForTurnResponse(_message.Message):
+    __slots__ = ("revision",)
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    def __init__(self, revision: _Optional[int] = ...) -> None: ...
+
 class ClaimRequest(_message.Message):
     __slots__ = ("prefix", "lease", "token", "count", "ahead", "stop_words", "first_notes", "finishes", "finishes_revision")
     PREFIX_FIELD_NUMBER: _ClassVar[int]

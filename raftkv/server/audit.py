@@ -53,6 +53,7 @@ READS: Final = frozenset(
         paths.OPEN_SESSION,
         paths.BATCHES,
         paths.WAIT_FOR_JOBS,
+        paths.WAIT_FOR_TURN,
         paths.NODE_REPORT,
         paths.SETTINGS_GET,
         paths.FLIGHT_RECORD,

@@ -340,6 +340,7 @@ class FakeQueue:
 
     is_closed = False
     has_compound_commands = False
+    cluster_version = 0
 
     def __init__(self) -> None:
         self.keys: dict[bytes, int] = {}

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
+from raftkv.version import WAITING_FOR_TURNS
+from tests.client.promises.rounds import watch_count
 from tests.client.test_lease import is_renewed
 from tests.failover.conftest import Start
-from tests.support import wait_for
+from tests.support import WAIT_S, wait_for
+from tests.versions.clusters import wait_for_cluster_version
 
 pytestmark = pytest.mark.long
 
@@ -98,3 +102,26 @@ def test_a_lease_is_renewed_at_another_node_while_the_leader_is_paused(start_clu
         assert kv.txn().when(lock.fence).commit().succeeded
         lease.require()
         cluster.resume(leader)
+
+
+@pytest.mark.parametrize("fault", ["pause", "stop"])
+def test_a_waiter_keeps_its_place_if_the_member_at_which_it_waits_fails(start_cluster, fault):
+    cluster = start_cluster()
+    endpoints = list(cluster.endpoints.values())
+    wait_for_cluster_version(endpoints, WAITING_FOR_TURNS)
+    with ThreadPoolExecutor() as threads, raftkv.connect(endpoints, timeout=WAIT_S) as kv, kv.lease(600) as lease:
+        holder, lock = f"held/{lease.id:x}", kv.lock("held", ttl=600)
+        kv.put(holder, "", lease=lease)
+        waiting = threads.submit(lock.acquire)
+        wait_for(lambda: any(map(watch_count, endpoints)), "the waiter's call")
+        place = max(item.create_revision for item in kv.range(prefix="held/"))
+        member = max(cluster.endpoints, key=lambda name: watch_count(cluster.endpoints[name]))
+
+        getattr(cluster, fault)(member)
+        assert not waiting.done()
+        kv.delete(holder)
+
+        assert waiting.result(WAIT_S)
+        assert lock.fencing_token == place
+        if fault == "pause":
+            cluster.resume(member)

@@ -14,16 +14,24 @@ from typing import Any, Final
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
-from raftkv.client.operation import LOCK, Operation
+from raftkv.client.coordination.loop_tasks import EngineProvider, log, repeated
+from raftkv.client.operation import LOCK, Kind, Operation
 from raftkv.client.transaction import Condition
+from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
-from raftkv.errors import Compacted, LeaseLost, RequestError
+from raftkv.errors import Code, Compacted, LeaseLost, RequestError
 from raftkv.pb import key_queue_requests as requests
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.version import WAITING_FOR_TURNS
 
+WAIT_FOR_TURN: Final = Kind(
+    name="wait_for_turn", path=paths.WAIT_FOR_TURN, parse=store_pb2.WaitForTurnResponse.FromString, reads=True
+)
+TURN_S: Final = 86_400.0
+"""Time limit of a call that waits at a node."""
+_SLOTS_MAX: Final = 2**32 - 1
 WATCH_START_S: Final = 1e6
 """Time for a server to accept a watch of a queue: practically no limit, since the loss of the lease ends the wait."""
 
@@ -38,6 +46,7 @@ class QueueEntry:
         lease: the ID of the lease to which the key is attached.
         seen_at: latest revision at which the client has seen the key.
         was_free: whether the response to `enter` has shown that the member is an owner.
+        was_full: whether it has shown more keys than there can be owners.
     """
 
     key: bytes
@@ -45,6 +54,7 @@ class QueueEntry:
     lease: int
     seen_at: int
     was_free: bool = False
+    was_full: bool = False
 
     @property
     def is_held(self) -> Condition:
@@ -85,7 +95,8 @@ class KeyQueue:
 
         def result(done: store_pb2.LockResponse) -> tuple[QueueEntry | None, int]:
             key, created = requests.key_of(self.prefix, lease_id), done.create_revision
-            place = QueueEntry(key, created, lease_id, created, 0 < done.key_count <= self._slots)
+            was_free, was_full = 0 < done.key_count <= self._slots, done.key_count > self._slots
+            place = QueueEntry(key, created, lease_id, created, was_free, was_full)
             return place if created else None, done.ttl
 
         request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=value)
@@ -153,7 +164,39 @@ class KeyQueue:
         return before is None
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
-        """Wait until this member is first in the queue. Returns its updated entry; None if its key was deleted."""
+        """Wait until this member is an owner. Returns its updated entry; None if its key was deleted."""
+        if self._home.usable().cluster_version >= WAITING_FOR_TURNS:
+            owner = None if place.was_full else await self._among_oldest(place)
+            if owner := owner or await self._wait_at_node(place):
+                return owner
+        return await self._watch_for_turn(place)
+
+    async def _among_oldest(self, place: QueueEntry) -> QueueEntry | None:
+        """Return the updated entry if one read shows that it is an owner. Unlike a listing, this read is cached by the
+        server, and lets it answer the next `enter` by itself.
+        """
+        oldest = await repeated(
+            self._home, lambda: calls.range_page(requests.oldest(self.prefix, self._slots)), math.inf
+        )
+        return replace(place, seen_at=oldest.revision) if any(map(place.is_same, oldest.items)) else None
+
+    async def _wait_at_node(self, place: QueueEntry) -> QueueEntry | None:
+        """Return the updated entry when a node reports that it is an owner. None leaves all else to `_watch_for_turn`,
+        which waits through outages, and raises lasting errors.
+        """
+        request = store_pb2.WaitForTurnRequest(
+            prefix=self.prefix, lease=place.lease, create_revision=place.revision, slots=min(self._slots, _SLOTS_MAX)
+        )
+        try:
+            seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request.SerializeToString(), TURN_S)
+        except CallFailed as failed:
+            if failed.failure.code is Code.RESOURCE_EXHAUSTED:
+                log.info("%r waits with a watch: %s", place.key, failed.failure.message)
+            return None
+        return replace(place, seen_at=max(place.seen_at, seen.revision)) if seen.revision else None
+
+    async def _watch_for_turn(self, place: QueueEntry) -> QueueEntry | None:
+        """Like `turn`, with only the calls of etcd."""
         while True:
             revision, first = await self.owner(timeout=math.inf)
             if first is not None and place.is_same(first):

@@ -10,11 +10,11 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Generic, TypeVar
 
-from raftkv.client.calls import Key, range_page
+from raftkv.client.calls import Key
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_turn import Caller, running_task, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, repeated
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
@@ -84,8 +84,7 @@ class Semaphore(Slots[Lock]):
 class SlotQueue(KeyQueue):
     """The queue of a semaphore, whose first `slots` members are owners.
 
-    A waiting member watches the whole queue, because any earlier member might leave first. For a lock, by contrast,
-    each waiting client watches only the key directly before its own key in the queue.
+    A member that cannot wait at a node watches the whole queue, because any earlier member might leave first.
     """
 
     def __init__(self, home: EngineProvider, name: Key, slots: int, *, timeout: float) -> None:
@@ -100,11 +99,9 @@ class SlotQueue(KeyQueue):
         _, members = await self._members(self._timeout)
         return len(_earlier(members, place)) < self._slots
 
-    async def turn(self, place: QueueEntry) -> QueueEntry | None:
-        # Unlike a listing, this search is cached by the server, and lets it answer the next `enter` by itself.
-        oldest = await repeated(self._home, lambda: range_page(requests.oldest(self.prefix, self._slots)), math.inf)
-        if any(map(place.is_same, oldest.items)):
-            return replace(place, seen_at=oldest.revision)
+    async def _watch_for_turn(self, place: QueueEntry) -> QueueEntry | None:
+        if owner := await self._among_oldest(place):
+            return owner
         while True:
             revision, members = await self._members(math.inf)
             if not any(place.is_same(member) for member in members):

@@ -106,6 +106,12 @@ class Engine:
         return self._closed
 
     @property
+    def cluster_version(self) -> int:
+        """The cluster version that the current server has last reported; 0: unknown."""
+        current = self._pool.current
+        return 0 if current is None else current.cluster_version
+
+    @property
     def has_compound_commands(self) -> bool:
         """Whether the current server is known to accept `INCREMENT` and `LOCK`. Can be read on any thread."""
         current = self._pool.current

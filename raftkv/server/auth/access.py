@@ -98,7 +98,12 @@ _ROWS: Final[Mapping[str, Mapping[str, Access]]] = {
         "Observe": _KEYS,
         "Resign": _KEYS,
     },
-    "raftkv.store.Store": {"Batches": _KEYS, "OpenSession": Access.SIGNED_IN, "WaitForJobs": _KEYS},
+    "raftkv.store.Store": {
+        "Batches": _KEYS,
+        "OpenSession": Access.SIGNED_IN,
+        "WaitForJobs": _KEYS,
+        "WaitForTurn": _KEYS,
+    },
     "raftkv.flight.Flight": {"Record": Access.MONITOR},
     "raftkv.report.Report": {"Node": Access.MONITOR},
     "raftkv.settings.Settings": {"Get": Access.SIGNED_IN, "Change": _ROOT, "SetTieBreaker": _ROOT},

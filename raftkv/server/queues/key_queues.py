@@ -203,7 +203,7 @@ class KeyQueues:
         view = self._views.get(name)
         if view is None or view.has_ended:
             view = self._views[name] = QueueView(
-                prefix, partial(self._members, prefix, context), partial(self.watch, context)
+                prefix, partial(self.members, prefix, context), partial(self.watch, context)
             )
         left_s = deadline - asyncio.get_running_loop().time()
         try:
@@ -216,10 +216,11 @@ class KeyQueues:
                 view.close()
                 if self._views.get(name) is view:
                     del self._views[name]
-        if view.is_stopped:
+        # After any other error, the next read reports it. A stopping node still answers reads.
+        if view.error is not None and view.error.message == STOPPED:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
 
-    async def _members(self, prefix: bytes, context: Context) -> tuple[int, list[mvcc_pb2.KeyValue]]:
+    async def members(self, prefix: bytes, context: Context) -> tuple[int, list[mvcc_pb2.KeyValue]]:
         """Return the keys of all entries in a queue, and the revision at which they were read."""
         header, members = await self._find(lambda: requests.all_members(prefix), context)
         return header.revision, members

@@ -1,4 +1,4 @@
-"""Follows the queue of one lock or election. All calls that wait in this queue at a node share one watch.
+"""Follows the queue of one lock, semaphore or election. The calls that wait in it at a node share one watch.
 
     watch of all keys of the queue ──► members in order ──► wakes the call that is next, and calls whose key is gone
 
@@ -9,13 +9,13 @@ work.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
-from heapq import heappop, heappush
-from typing import Any, Final
+from bisect import bisect_left, insort
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
 
-from raftkv.errors import STOPPED, RequestError
+from raftkv.errors import RequestError
 from raftkv.pb import key_queue_requests as requests
-from raftkv.pb import rpc_pb2
+from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.server.queues.inner_watch import InnerWatch
 
 EVENTS_AT_ONCE: Final = 1000
@@ -25,29 +25,41 @@ Read = Callable[[], Awaitable[tuple[int, list[Any]]]]
 """Returns a revision of the store, and the keys of all queue entries at this revision."""
 
 
+class _Waiter(NamedTuple):
+    created: int
+    revision: int
+    result: asyncio.Future[int]
+
+
 class QueueView:
-    """The entries of a queue, and the calls that wait until their entry is the first one. The view ends if the queue
+    """The entries of a queue, and the calls that wait until their entry is an owner. The view ends if the queue
     cannot be read or watched.
 
     Args:
         prefix: prefix of the queue's keys.
         read: reads the entries of the queue.
         watch: begins a watch.
+        slots: number of entries that are owners at the same time.
     """
 
-    def __init__(self, prefix: bytes, read: Read, watch: Callable[[rpc_pb2.WatchCreateRequest], InnerWatch]) -> None:
+    def __init__(
+        self, prefix: bytes, read: Read, watch: Callable[[rpc_pb2.WatchCreateRequest], InnerWatch], slots: int = 1
+    ) -> None:
+        self._slots = slots
         self._prefix = prefix
         self._read = read
         self._watch = watch
         self._revision = 0
-        """The revision up to which this object has processed the changes of the queue."""
+        """The revision up to which this object has processed the changes of the queue; 0 in the middle of one."""
         self._created: dict[bytes, int] = {}
         """The create revision of each queue entry, by key."""
         self._order: list[tuple[int, bytes]] = []
-        """A heap of the queue entries by create revision, which can also contain deleted entries."""
-        self._waiting: dict[bytes, list[asyncio.Future[None]]] = {}
-        self.is_stopped = False
-        """Whether the node stops, and therefore accepts no more watches."""
+        """The create revisions and keys of the entries, sorted."""
+        self._waiting: dict[bytes, list[_Waiter]] = {}
+        self._changed: set[bytes] = set()
+        """Keys whose calls must be checked when the revision is complete."""
+        self.error: RequestError | None = None
+        """The error that has ended the view."""
         self._following = asyncio.create_task(self._follow(), name="raftkv-queue-view")
 
     @property
@@ -64,35 +76,27 @@ class QueueView:
         """Stop following the changes of the queue, because no call waits for them any more."""
         self._following.cancel()
 
-    async def wait(self, key: bytes, created: int, revision: int) -> None:
-        """Wait until the entry `key` is the first in the queue or was deleted, or until this view ends.
-
-        The caller must read the queue again afterwards, because the view might lack the latest changes.
+    async def wait(self, key: bytes, created: int, revision: int) -> int:
+        """Return a revision at which an entry is an owner; 0 if it was deleted, or this view has ended.
 
         Args:
             key: key of the entry.
             created: create revision of this key.
-            revision: revision at which the caller has seen another entry before this one.
+            revision: the earliest revision to return.
         """
-        is_gone = self._revision >= created and self._created.get(key) != created
-        if is_gone or (self._revision >= revision and self._first == key):
-            return
-        changed = asyncio.get_running_loop().create_future()
+        waiter = _Waiter(created, revision, asyncio.get_running_loop().create_future())
         waiting = self._waiting.setdefault(key, [])
-        waiting.append(changed)
+        waiting.append(waiter)
+        if self._revision:
+            self._check(key, waiter)
+        else:
+            self._changed.add(key)
         try:
-            await changed
+            return await waiter.result
         finally:
-            waiting.remove(changed)
+            waiting.remove(waiter)
             if not waiting:
                 del self._waiting[key]
-
-    @property
-    def _first(self) -> bytes | None:
-        order = self._order
-        while order and self._created.get(order[0][1]) != order[0][0]:
-            heappop(order)
-        return order[0][1] if order else None
 
     async def _follow(self) -> None:
         try:
@@ -100,15 +104,17 @@ class QueueView:
                 self._revision, members = await self._read()
                 self._created = {one.key: one.create_revision for one in members}
                 self._order = sorted((revision, key) for key, revision in self._created.items())
-                self._wake(self._waiting.keys() - self._created.keys())
+                self._changed = set(self._waiting)
+                self._wake()
                 if not await self._follow_from(self._revision + 1):
                     return
         except RequestError as error:
-            # The waiting calls are woken, read the queue themselves, and get the same error. A stopping node still
-            # answers reads, however, so `is_stopped` tells them to end.
-            self.is_stopped = error.message == STOPPED
+            self.error = error
         finally:
-            self._wake(list(self._waiting))
+            for waiting in self._waiting.values():
+                for waiter in waiting:
+                    if not waiter.result.done():
+                        waiter.result.set_result(0)
 
     async def _follow_from(self, revision: int) -> bool:
         """Process changes until the watch ends. Returns whether a compaction of the history has ended the watch."""
@@ -116,27 +122,38 @@ class QueueView:
         request = rpc_pb2.WatchCreateRequest(key=self._prefix, range_end=end, start_revision=revision, fragment=True)
         async with self._watch(request) as changes:
             while not (response := await changes.next()).canceled:
-                gone = []
+                self._revision = 0  # The rest of a revision can delete the entry that seems to be next.
                 for number, event in enumerate(response.events, start=1):
-                    key, created = event.kv.key, event.kv.create_revision
-                    if not requests.is_member(self._prefix, event.kv):
-                        if self._created.pop(key, None) is not None:
-                            gone.append(key)
-                    elif self._created.get(key) != created:
-                        self._created[key] = created
-                        heappush(self._order, (created, key))
+                    self._apply(event.kv)
                     if number % EVENTS_AT_ONCE == 0:
                         await asyncio.sleep(0)
-                # If another part of the response follows, the last revision might be incomplete, so do not count this
-                # revision yet.
-                self._revision = response.events[-1].kv.mod_revision - response.fragment
-                self._wake(gone)
+                if not response.fragment:
+                    self._revision = response.events[-1].kv.mod_revision
+                    self._wake()
             return response.compact_revision > 0
 
-    def _wake(self, gone: Iterable[bytes]) -> None:
-        """Wake the calls whose entries were deleted, and the calls whose entry is now the first one."""
-        first = self._first
-        for key in (*gone, *([] if first is None else [first])):
-            for changed in self._waiting.get(key, ()):
-                if not changed.done():
-                    changed.set_result(None)
+    def _apply(self, item: mvcc_pb2.KeyValue) -> None:
+        key = item.key
+        if key in self._created:
+            del self._order[bisect_left(self._order, (self._created.pop(key), key))]
+            self._changed.add(key)
+        if requests.is_member(self._prefix, item):
+            self._created[key] = item.create_revision
+            insort(self._order, (item.create_revision, key))
+            self._changed.add(key)
+
+    def _wake(self) -> None:
+        """Check the calls of changed entries and of new owners. Each change moves the others by at most one place."""
+        changed, self._changed = self._changed, set()
+        last_owners = self._order[max(0, self._slots - len(changed)) : self._slots]
+        for key in (*(key for _, key in last_owners), *changed):
+            for waiter in self._waiting.get(key, ()):
+                self._check(key, waiter)
+
+    def _check(self, key: bytes, waiter: _Waiter) -> None:
+        if waiter.result.done() or self._revision < waiter.created:
+            return
+        if self._created.get(key) != waiter.created:
+            waiter.result.set_result(0)
+        elif self._revision >= waiter.revision and bisect_left(self._order, (waiter.created, key)) < self._slots:
+            waiter.result.set_result(self._revision)

@@ -20,6 +20,7 @@ from raftkv.server.membership import connected_peers
 from raftkv.server.parts import Parts
 from raftkv.server.queues.idle_workers import IdleWorkers
 from raftkv.server.queues.key_queues import KeyQueues
+from raftkv.server.queues.turn_waiters import TurnWaiters
 from raftkv.server.services.auth import AuthService
 from raftkv.server.services.backup import BackupService
 from raftkv.server.services.batch_stream import BatchStreams
@@ -121,6 +122,7 @@ class AllServices:
             self.leases,
             LockService(queues, kv),
             IdleWorkers(node, self.watches, hold_s=hold_s),
+            TurnWaiters(queues, self.watches, hold_s=hold_s),
             elections,
             cluster,
             SettingsService(node, parts.versions),

@@ -53,6 +53,7 @@ REQUESTS: Final[dict[str, list[Message]]] = {
     "Lock/Lock": [lock_pb2.LockRequest(name=b"lock")],
     "Election/Campaign": [election_pb2.CampaignRequest(name=b"election", value=VALUE)],
     "Store/WaitForJobs": [store_pb2.WaitForJobsRequest(prefix=b"queue/", wait_ms=wait_ms) for wait_ms in (0, 60_000)],
+    "Store/WaitForTurn": [store_pb2.WaitForTurnRequest(prefix=b"lock/", lease=1, create_revision=2**40, slots=1)],
     "Store/Batches": [
         store_pb2.NumberedRequest(
             number=1,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
@@ -49,11 +50,18 @@ class Queue:
             raise change
         return change
 
-    def delete(self, *leases: int) -> None:
+    def add(self) -> int:
+        self.revision = one = self.revision + 1
+        item = mvcc_pb2.KeyValue(key=key(one), lease=one, create_revision=one, mod_revision=one)
+        self.changes.put_nowait(rpc_pb2.WatchResponse(events=[mvcc_pb2.Event(kv=item)]))
+        return one
+
+    def delete(self, *leases: int, fragment: bool = False) -> None:
         self.revision += 1
         gone = [mvcc_pb2.KeyValue(key=key(one), mod_revision=self.revision) for one in leases]
         events = [mvcc_pb2.Event(type=mvcc_pb2.Event.DELETE, kv=one) for one in gone]
-        self.changes.put_nowait(rpc_pb2.WatchResponse(events=events))
+        self.changes.put_nowait(rpc_pb2.WatchResponse(events=events, fragment=fragment))
+        self.revision -= fragment
 
 
 @pytest.fixture
@@ -68,7 +76,7 @@ async def view(queue: Queue) -> AsyncIterator[QueueView]:
     view.close()
 
 
-async def wait_for_each(view: QueueView, *leases: int) -> dict[int, asyncio.Task[None]]:
+async def wait_for_each(view: QueueView, *leases: int) -> dict[int, asyncio.Task[int]]:
     waiting = {one: asyncio.create_task(view.wait(key(one), one, 100)) for one in leases}
     await settled()
     return waiting
@@ -126,3 +134,33 @@ async def test_the_queue_is_read_again_after_a_compaction(queue: Queue, view: Qu
 
     await asyncio.wait_for(asyncio.gather(*waiting.values()), 10)  # One lost its key, and the other is the first.
     assert [one.start_revision for one in queue.watches] == [101, 201]
+
+
+async def test_a_part_of_a_revision_makes_no_member_an_owner(queue, view):
+    early = await wait_for_each(view, 2)
+    queue.delete(1, fragment=True)
+    await settled()
+    late = await wait_for_each(view, 2, 3)
+
+    queue.delete(2)
+
+    assert await asyncio.wait_for(asyncio.gather(early[2], late[2], late[3]), 10) == [0, 0, 101]
+
+
+@pytest.mark.parametrize("slots", [1, 2, 5])
+async def test_exactly_the_first_members_are_woken_as_owners(slots):
+    queue, chance, calls = Queue(), random.Random(slots), {}
+    view = QueueView(PREFIX, queue.read, queue.watch, slots)
+    await settled()
+    for _ in range(200):
+        for one in [queue.add() for _ in range(chance.randrange(5))]:
+            calls[one] = asyncio.create_task(view.wait(key(one), one, one))
+        if gone := chance.sample(list(calls), min(len(calls), chance.randrange(5))):
+            queue.delete(*gone)
+        await settled()
+
+        assert all(calls.pop(one).done() for one in gone)
+        assert [one for one, call in calls.items() if call.done()] == list(calls)[:slots]
+        assert all(calls[one].result() >= one for one in list(calls)[:slots])
+    view.close()
+    await asyncio.gather(*calls.values())

@@ -46,6 +46,7 @@ REQUESTS: dict[str, Message] = {
     "Election/Leader": election_pb2.LeaderRequest(name=b"bob"),
     "Election/Observe": election_pb2.LeaderRequest(name=b"bob"),
     "Store/WaitForJobs": store_pb2.WaitForJobsRequest(prefix=b"bob/"),
+    "Store/WaitForTurn": store_pb2.WaitForTurnRequest(prefix=b"bob/", lease=1, create_revision=1, slots=1),
     "Flight/Record": flight_pb2.RecordRequest(bytes_max=100),
     "Drill/Break": drill_pb2.BreakRequest(),
 }

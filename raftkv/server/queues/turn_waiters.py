@@ -1,0 +1,94 @@
+"""Lets raftkv's own clients wait at this node for a lock, a slot of a semaphore, or a leadership.
+
+Unlike in `key_queues`, the client writes and deletes its key itself. A call changes nothing, so the client keeps its
+place if the call fails. The response needs no further read: new members join at the end of a queue, so a member that
+was an owner at some revision stays one for as long as it has its key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from raftkv.errors import InvalidArgument, Outcome, ResourceExhausted, request_error
+from raftkv.pb import paths, store_pb2
+from raftkv.pb.key_queue_requests import key_of
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.dispatch import Serve
+from raftkv.server.calls.pace import Pace
+from raftkv.server.queues.inner_watch import InnerWatch
+from raftkv.server.queues.key_queues import STEPS_AT_ONCE, KeyQueues
+from raftkv.server.queues.queue_view import QueueView
+from raftkv.server.services.watch import WatchService
+from raftkv.state.auth import Caller
+from raftkv.state.mvcc.validate import check_queue
+
+WAITERS_MAX: Final = 20_000
+TOO_MANY_WAITERS: Final = "raftkv: too many waiters for locks: this member has {count}, the limit; use other members"
+LINGER_S: Final = 0.5
+"""A queue is watched for this long after its last waiter, because a busy lock soon has another."""
+
+_Name = tuple[Caller, bytes, int]
+"""The caller, the prefix and the slots. Callers cannot share a view, because their permissions can differ."""
+
+
+class TurnWaiters:
+    """Implements `Store.WaitForTurn`. `hold_s` is the timeout of each read."""
+
+    def __init__(self, queues: KeyQueues, watches: WatchService, *, hold_s: float) -> None:
+        self._queues = queues
+        self._watches = watches
+        self._hold_s = hold_s
+        self._pace = Pace(STEPS_AT_ONCE)
+        self._count = 0
+        self._views: dict[_Name, QueueView] = {}
+        self._closing: dict[QueueView, asyncio.TimerHandle] = {}
+
+    def methods(self) -> dict[str, Serve]:
+        return {paths.WAIT_FOR_TURN: self.wait}
+
+    async def wait(self, request: store_pb2.WaitForTurnRequest, context: Context) -> store_pb2.WaitForTurnResponse:
+        """Respond when the member is an owner, or has lost its key.
+
+        Raises:
+            ResourceExhausted: too many calls wait.
+            RequestError: this node cannot follow the queue, or the caller may not read it.
+        """
+        check_queue(request.prefix)
+        created = request.create_revision
+        if created < 1 or request.slots < 1:
+            raise InvalidArgument("raftkv: create_revision and slots must be at least 1")
+        if self._count >= WAITERS_MAX:
+            raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
+        name = (context.caller, request.prefix, request.slots)
+        view = self._open(name, context)
+        self._count += 1
+        try:
+            revision = await view.wait(key_of(request.prefix, request.lease), created, created)
+        finally:
+            self._count -= 1
+            if not view.is_used:
+                self._closing[view] = asyncio.get_running_loop().call_later(LINGER_S, self._close, name, view)
+        if not revision:
+            await self._pace.turn()  # This can happen to all waiters at once.
+            if view.error is not None:
+                raise request_error(view.error.code, view.error.message, outcome=Outcome.NOT_APPLIED)
+        return store_pb2.WaitForTurnResponse(revision=revision)
+
+    def _open(self, name: _Name, context: Context) -> QueueView:
+        view = self._views.get(name)
+        if view is None or view.has_ended:
+            _, prefix, slots = name
+            context = context._replace(hold_s=self._hold_s)
+            watch = partial(InnerWatch, self._watches, context, can_move=True)
+            view = self._views[name] = QueueView(prefix, partial(self._queues.members, prefix, context), watch, slots)
+        elif view in self._closing:
+            self._closing.pop(view).cancel()
+        return view
+
+    def _close(self, name: _Name, view: QueueView) -> None:
+        del self._closing[view]
+        view.close()
+        if self._views.get(name) is view:
+            del self._views[name]

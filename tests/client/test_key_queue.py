@@ -1,0 +1,48 @@
+"""Members that wait at a node, beside those that wait with watches. The tests with etcd cover the latter alone."""
+
+import asyncio
+import uuid
+
+import pytest
+
+import raftkv.aio
+from raftkv.client.transport.outcomes import CallFailed, Failure
+from raftkv.client.watches.watch_pool import WatchPool
+from raftkv.errors import Code, Outcome
+from raftkv.version import WAITING_FOR_TURNS
+from tests.support import WAIT_S, eventually
+from tests.versions.clusters import wait_for_cluster_version
+
+pytestmark = pytest.mark.usefixtures("patient_leaving", "patient_single_endpoint")
+
+
+@pytest.mark.parametrize("slots", [1, 2])
+@pytest.mark.parametrize("refusal", [None, Code.RESOURCE_EXHAUSTED, Code.UNIMPLEMENTED, Code.UNAVAILABLE])
+async def test_a_release_wakes_only_the_next_waiter_even_if_a_node_refuses_one(node, monkeypatch, slots, refusal):
+    wait_for_cluster_version([node], WAITING_FOR_TURNS)
+    name, wait, asked, answered, owners = uuid.uuid4().hex, WatchPool.wait, [], [], []
+    releases = asyncio.Semaphore(0)
+
+    async def noted_wait(*arguments):
+        asked.append(number := slots + len(asked))
+        if refusal and number == 3:
+            raise CallFailed(Failure(refusal, "refused", Outcome.NOT_APPLIED))
+        response = await wait(*arguments)
+        answered.append(number if response.revision else None)
+        return response
+
+    async def work(number):
+        async with kv.lock(name, ttl=600) if slots == 1 else kv.semaphore(name, slots, ttl=600):
+            owners.append(number)
+            await releases.acquire()
+
+    monkeypatch.setattr(WatchPool, "wait", noted_wait)
+    async with asyncio.timeout(WAIT_S), raftkv.aio.connect(node, timeout=WAIT_S) as kv, asyncio.TaskGroup() as tasks:
+        for number in range(5):
+            tasks.create_task(work(number))
+            await eventually(lambda number=number: number in owners + asked)
+        for count in range(slots, slots + 5):
+            expected = list(range(min(count, 5)))
+            await eventually(lambda expected=expected: owners == expected)
+            assert answered == [one for one in expected[slots:] if not (refusal and one == 3)]
+            releases.release()
