@@ -8,7 +8,7 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-release test-all hunt coverage sim mutants check format bench figures nemesis year proto lock docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-release test-all hunt coverage sim mutants check format bench figures nemesis year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -62,10 +62,11 @@ sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft
 mutants: $(STAMP) ## Plant every known bug and show which seed of the simulator catches it
 	@$(BIN)/python -m tests.sim.mutants $(ARGS)
 
-check: $(STAMP) ## Check formatting, lint and types
+check: $(STAMP) ## Check formatting, lint, types and the generated reference
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
+	$(BIN)/python docs/site/commands.py --check
 
 format: $(STAMP) ## Format the code
 	$(BIN)/ruff format .
@@ -129,6 +130,9 @@ lock: $(STAMP) ## Update the pinned dependencies in requirements.lock, and the p
 	$(PIN) --extra cli --extra server --extra dev --extra docs --output-file requirements.lock pyproject.toml
 	cp requirements.lock requirements-demo.lock
 	$(PIN) --extra server --build-deps-for editable --constraint requirements.lock --no-annotate --no-header --output-file requirements-demo.lock pyproject.toml
+
+reference: $(STAMP) ## Generate docs/reference from the help texts of the commands
+	$(BIN)/python docs/site/commands.py
 
 docs: $(STAMP) ## Build the manual and the API reference in build/site; a broken link is an error
 	$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs/site --doctree-dir build/doctrees . build/site

@@ -2,22 +2,40 @@
 
 from __future__ import annotations
 
+import inspect
+import pkgutil
 import re
 import shutil
 from pathlib import Path
 
+from django.conf import settings
 from sphinx.application import Sphinx
 from sphinx.util.logging import getLogger
 
+import raftkv
 from raftkv.build_version import RELEASE
 
-PUBLIC_MODULES = ("raftkv", "raftkv.aio", "raftkv.testing")
+DOCS = Path(__file__).parents[1]
+OTHER_SUBJECTS = {
+    "fixtures": ["raftkv.testing"],
+    "adapters": [
+        "raftkv.adapters.django.cache.RaftkvCache",
+        "raftkv.adapters.django.tasks.RaftkvBackend",
+        "raftkv.adapters.rate_limits.RaftkvStorage",
+    ],
+    "Raft core": ["raftkv.raft"],
+    "log storage": ["raftkv.storage"],
+    "linearizability": ["raftkv.lab.linearizability"],
+}
+"""The pages of the API reference that follow those of the table in api.md."""
+FULLY_DOCUMENTED = tuple(f"raftkv.{name}" for name in (*raftkv.__all__, "testing"))
+INTERNAL_MEMBERS = {"__init__", "__new__", "inner", "write", "write_done"}
 
 project = "raftkv"
 release = RELEASE
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
 root_doc = "README"
-include_patterns = ["*.md", "docs/*.md", "benchmarks/README.md", "tests/README.md"]
+include_patterns = ["*.md", "docs/*.md", "docs/reference/*.md", "docs/api/*.rst", "benchmarks/README.md", "tests/README.md"]
 exclude_patterns = [".*", "build"]
 myst_heading_anchors = 4
 default_role = "code"
@@ -31,6 +49,60 @@ maximum_signature_line_length = 100
 html_theme = "furo"
 html_title = f"raftkv {RELEASE}"
 html_show_copyright = False
+html_static_path = ["static"]
+html_css_files = ["manual.css"]
+
+
+def api_subjects() -> dict[str, list[str]]:
+    """Return the full names that each page of the API reference describes."""
+    subjects = {}
+    for line in re.findall(r"(?m)^\| .*", (DOCS / "api.md").read_text())[1:]:
+        subject, *cells = line.split("|")[1:4]
+        subjects[subject.strip()] = [
+            f"{module}.{name}"
+            for module, cell in zip(("raftkv", "raftkv.aio"), cells, strict=True)
+            for name in re.findall(r"`(\w+)`", cell)
+        ]
+    return subjects | OTHER_SUBJECTS
+
+
+def api_page(subject: str) -> str:
+    return f"api/{subject.lower().replace(' ', '-')}.rst"
+
+
+def internal_members(cls: type) -> set[str]:
+    """Return the members to hide. Those of an asyncio class are public only if its blocking twin has them."""
+    twin = getattr(raftkv, cls.__name__.removeprefix("Async"), cls)
+    return INTERNAL_MEMBERS | set(dir(cls)) - set(dir(twin))
+
+
+def api_directive(name: str) -> str:
+    target = pkgutil.resolve_name(name)
+    if inspect.ismodule(target):
+        hidden = "__new__, __init__" if name in OTHER_SUBJECTS["fixtures"] else "__new__"
+        lines = [f".. automodule:: {name}", ":members:", ":undoc-members:", f":exclude-members: {hidden}"]
+    elif not inspect.isclass(target):
+        lines = [f".. autofunction:: {name}"]
+    elif name in OTHER_SUBJECTS["adapters"]:  # Their frameworks document the methods.
+        lines = [f".. autoclass:: {name}", ":show-inheritance:", ":exclude-members: __init__, __new__"]
+    else:
+        lines = [
+            f".. {'autoexception' if issubclass(target, Exception) else 'autoclass'}:: {name}",
+            ":members:",
+            ":undoc-members:",
+            ":inherited-members: BaseException,OSError,tuple,list,str,int,Mapping,Sequence",
+            f":exclude-members: {', '.join(sorted(internal_members(target)))}",
+        ]
+    return "\n   ".join(lines)
+
+
+def write_api_pages(_app: Sphinx) -> None:
+    settings.configure()  # Django's adapters need settings when they are imported.
+    shutil.rmtree(DOCS / "api", ignore_errors=True)
+    (DOCS / "api").mkdir()
+    for subject, names in api_subjects().items():
+        title = f"{subject.capitalize()}\n{'=' * len(subject)}"
+        (DOCS / api_page(subject)).write_text("\n\n".join([title, *map(api_directive, names)]) + "\n")
 
 
 def add_directives(_app: Sphinx, name: str, source: list[str]) -> None:
@@ -40,22 +112,15 @@ def add_directives(_app: Sphinx, name: str, source: list[str]) -> None:
             pages = "\n".join(f"{title} <{path}>" for title, path in re.findall(r"\[([^]]+)\]\(([^)#]+\.md)\)", group))
             source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {group.splitlines()[0]}\n\n{pages}\n```\n"
     elif name == "docs/api":
-        options = (
-            ":members:",
-            ":undoc-members:",
-            ":inherited-members: BaseException,OSError,tuple,list,str,int,Mapping,Sequence",
-        )
-        for module in PUBLIC_MODULES:
-            excluded = ":exclude-members: __init__, __new__" + (", AsyncClient" if module == "raftkv" else "")
-            directive = "\n   ".join((f".. automodule:: {module}", *options, excluded))
-            source[0] += f"\n## `{module}`\n\n```{{eval-rst}}\n{directive}\n```\n"
+        pages = "\n".join(map(api_page, api_subjects()))
+        source[0] += f"\n```{{toctree}}\n:maxdepth: 1\n\n{pages}\n```\n"
     elif name.endswith("/README"):
         source[0] = f"---\norphan: true\n---\n{source[0]}"
 
 
 def read_docstring(_app: Sphinx, kind: str, name: str, _object: object, _options: object, lines: list[str]) -> None:
     """Report a public name without a docstring, and mark the indented examples as code."""
-    if not any(lines) and kind not in ("attribute", "data"):
+    if not any(lines) and kind not in ("attribute", "data") and name.startswith(FULLY_DOCUMENTED):
         getLogger(__name__).warning("the public %s %s has no docstring", kind, name)
     lines[:] = re.sub(r"(?m)^(\S.*\n\n)(?=    \S)", r"\1::\n\n", "\n".join(lines)).split("\n")
 
@@ -66,6 +131,7 @@ def add_index_page(app: Sphinx, error: Exception | None) -> None:
 
 
 def setup(app: Sphinx) -> None:
+    app.connect("builder-inited", write_api_pages)
     app.connect("source-read", add_directives)
     app.connect("autodoc-process-docstring", read_docstring, priority=100)  # Before napoleon, which adds indentation.
     app.connect("build-finished", add_index_page)

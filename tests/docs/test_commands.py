@@ -13,7 +13,8 @@ from raftkv.cli.serve.etcd_flags import names_by_reason
 from tests.docs.cli import all_commands, context_of, flags_of, follow, subcommands
 from tests.docs.page import ROOT, Page, pages
 
-CONFIGURATION = Page(ROOT / "docs/configuration.md")
+SERVE = Page(ROOT / "docs/reference/serve.md")
+COMMANDS = Page(ROOT / "docs/reference/commands.md")
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 UNITS = {"KiB": 1024, "MiB": 1024**2, "GiB": 1024**3}
 """Flags count in the base units; these are the others."""
@@ -52,7 +53,7 @@ def test_a_page_names_only_existing_commands_and_flags(page: Page) -> None:
 
 
 def test_the_manual_describes_every_command() -> None:
-    named = {ctx.command_path for page in pages() for _, code in lines_of_shell(page) for ctx in follow(code)[0]}
+    named = {ctx.command_path for _, code in lines_of_shell(COMMANDS) for ctx in follow(code)[0]}
     wanted = subcommands(context_of()).values()
 
     missing = sorted(
@@ -132,14 +133,14 @@ def test_documented_defaults_are_those_of_the_commands(page: Page) -> None:
 
 
 def test_the_manual_lists_every_flag_of_serve_with_its_default() -> None:
-    wrong = wrong_for_serve(CONFIGURATION)
+    wrong = wrong_for_serve(SERVE)
 
     assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.parametrize("refused", [False, True])
 def test_the_manual_lists_the_etcd_flags_that_the_program_ignores(refused: bool) -> None:
-    rows = [cells for _, cells in CONFIGURATION.table_rows]
+    rows = [cells for _, cells in SERVE.table_rows]
 
     missing = [
         f"| {names} | {reason} |"
@@ -147,7 +148,7 @@ def test_the_manual_lists_the_etcd_flags_that_the_program_ignores(refused: bool)
         if [names := ", ".join(f"`--{flag}`" for flag in flags), reason] not in rows
     ]
 
-    assert not missing, "\n".join(["docs/configuration.md lacks", *missing])
+    assert not missing, "\n".join(["docs/reference/serve.md lacks", *missing])
 
 
 def test_outdated_commands_flags_and_defaults_are_found(tmp_path: Path) -> None:
