@@ -35,7 +35,14 @@ project = "raftkv"
 release = RELEASE
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
 root_doc = "README"
-include_patterns = ["*.md", "docs/*.md", "docs/reference/*.md", "docs/api/*.rst", "benchmarks/README.md", "tests/README.md"]
+include_patterns = [
+    "*.md",
+    "docs/*.md",
+    "docs/reference/*.md",
+    "docs/api/*.rst",
+    "benchmarks/README.md",
+    "tests/README.md",
+]
 exclude_patterns = [".*", "build"]
 myst_heading_anchors = 4
 default_role = "code"

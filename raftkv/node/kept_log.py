@@ -7,6 +7,8 @@
 The write-ahead log is compacted up to the *surplus* index, whatever the followers need (`compaction`). The leader's Raft
 core keeps earlier entries only for a follower, and their data moves into temporary files. After a restart they are gone,
 and the follower gets a snapshot instead. Any member does the same for a backup process that reads from it.
+
+The files are separate from the write-ahead log, because a start reads that into memory.
 """
 
 from __future__ import annotations

@@ -18,7 +18,8 @@ Numbers are little-endian. The severity has four bytes, other numbers eight, and
 The layouts never change. Optional data goes into another field of the frame, or into a message that is not packed.
 
 A member of protocol 2 sends packed messages bare, without a `Frame` around them. They are recognized by their first
-byte, since no protobuf message begins with a byte below 8. This node accepts them, but sends only valid protobuf.
+byte, since no protobuf message begins with a byte below 8. This node accepts them, but sends only valid protobuf,
+which proxies can parse. Members before protocol 3 get no packed messages, and kinds 6 to 8 need protocol 5.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The map normally has the advice `MADV_RANDOM` (`environment`), so each page that is not cached is a request of its own to
 the disk. That suits writes and gets, but would make a listing or a watch of old history several times slower.
+
+Neighbouring pages of an old file are unrelated, so reading ahead can push useful pages out of the cache. Long reads
+therefore use it only while the file fits into half of the memory. Copies and hashes fetch the whole file first, and
+compaction the pages that it will change (`prefetch`).
 """
 
 from __future__ import annotations
