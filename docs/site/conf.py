@@ -129,7 +129,7 @@ def read_docstring(_app: Sphinx, kind: str, name: str, _object: object, _options
     """Report a public name without a docstring, and mark the indented examples as code."""
     if not any(lines) and kind not in ("attribute", "data") and name.startswith(FULLY_DOCUMENTED):
         getLogger(__name__).warning("the public %s %s has no docstring", kind, name)
-    lines[:] = re.sub(r"(?m)^(\S.*\n\n)(?=    \S)", r"\1::\n\n", "\n".join(lines)).split("\n")
+    lines[:] = re.sub(r"(?m)^(\S.*\n\n)(?= {4,}\S)", r"\1::\n\n", "\n".join(lines)).split("\n")
 
 
 def add_index_page(app: Sphinx, error: Exception | None) -> None:

@@ -12,7 +12,7 @@ real etcd, and compare the outputs.
 
 Commands start fast, because each command imports only what it needs. For example, `raftkv version` imports only click,
 and `raftkv put` imports click and protobuf. Only commands that start nodes, such as `raftkv serve`, import the server's
-modules. Of the other packages, only `embedded` imports `raftkv.cli`, to read the flags of its member.
+modules. Of the other packages, only `embedded` imports `raftkv.cli`, for its member and its backup.
 
 Exit codes: 0 success; 1 the request failed (`Error: ...` on stderr, one line); 2 invalid flag or value; 3 invalid
 transaction; 4 output format not supported by the command; 5 the server ended a watch; 128 missing, surplus or

@@ -43,11 +43,13 @@ written together. Records are atomic: after a crash, either all saves in a recor
   the first write to a block takes longer.
 - Each record contains the offset `durable`, up to which the segment was synced when the record was written. Later
   records therefore show whether a damaged record was ever synced:
+
   - If a later `durable` offset is beyond the damaged record, it was synced. Opening the log then raises a
     CorruptionError, and changes no file.
   - Otherwise, its saves were never acknowledged. It is an incomplete write, a *torn tail*, and is overwritten. Intact
     records can follow it, because after a power failure the disk might have only the later of two unsynced writes.
   - If another segment follows, the segment must be intact up to the end that is recorded there.
+
 - When a log is opened, all records after the last `durable` offset are written again and synced. After a killed process
   or a failed sync, these records might exist only in the page cache, and a later sync would not write them. After
   this sync, an empty record with the new `durable` offset is written. Closing a log also writes an empty record.

@@ -46,7 +46,7 @@ class Test(unittest.TestCase):
 def test_the_tests_of_a_project_write_nothing_to_its_store(
     kv: raftkv.Client, node: str, tmp_path: Path, command: str, success: str
 ) -> None:
-    recipe = MANUAL.read_text().split("## Django's tests")[1].split("```")[1].removeprefix("py")
+    recipe = MANUAL.read_text().split("## Testing a Django project")[1].split("```")[1].removeprefix("py")
     (tmp_path / "settings.py").write_text(SETTINGS + recipe.replace("django.tasks", "django_tasks"))
     (tmp_path / "test_shop.py").write_text(TESTS)
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
