@@ -84,7 +84,7 @@ class Wal:
     """An open log. After an error, the contents of the disk are unknown, so every further call fails.
 
     Attributes:
-        base, hard_state, last_index, last_term: state of the log, including saves that are not synced yet.
+        base: with `hard_state`, `last_index` and `last_term`, the state of the log, including unsynced saves.
         bytes_written: number of bytes that were appended since the log was opened.
     """
 
