@@ -124,7 +124,9 @@ class Load:
             effect = "it refuses requests" if self.serving.refusal else "its requests wait"
             health = Health(max(health.severity, Severity.SLOW), (*health.reasons, f"{effect}: {reason}"))
         self.health = health
-        self._raft.set_severity(self.peer_loads.severity_for_raft(health.severity, self._monitor.judge.strain))
+        severity = self.peer_loads.severity_for_raft(health.severity, self._monitor.judge.strain)
+        # The watchdog notices a defragmentation only after an entry has waited, and leadership could arrive before.
+        self._raft.set_severity(max(severity, Severity.SLOW) if self.serving.is_defragmenting else severity)
         if self.health.severity is before.severity:
             return
         reasons = "; ".join(self.health.reasons)

@@ -8,6 +8,7 @@ import pytest
 
 from raftkv.errors import PeerError
 from raftkv.node.health.waits import UNANSWERED
+from raftkv.node.membership.transfer import hand_over
 from raftkv.node.requests.requests import HELD_READS_MAX
 from raftkv.pb import paths, rpc_pb2
 from raftkv.server.gateway.probes import Probes
@@ -124,6 +125,21 @@ def test_a_long_defragmentation_delays_requests_and_leaves_the_member_healthy():
         await asyncio.sleep(0.3)
 
         assert not node.health.severity
+
+    play(script)
+
+
+def test_a_leader_does_not_hand_over_to_a_member_that_has_begun_to_defragment():
+    async def script(network, clients, leader, follower):
+        followers = leader.node.raft.status().followers
+        follower.node.load.set_defragmenting(True)
+        await asyncio.sleep(0.3)
+        slow = {node for node, one in leader.node.raft.status().followers.items() if one.severity}
+        assert slow == {follower.node.raft.node_id}
+
+        await hand_over(leader.node, timeout_s=2)
+
+        assert leader.node.raft.leader in followers.keys() - slow
 
     play(script)
 
