@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from raftkv.errors import Outcome, Unavailable
 from raftkv.node.membership.transfer import hand_over, step_down
 from raftkv.raft import (
@@ -67,7 +69,8 @@ async def test_a_write_without_a_leader_waits_for_the_election(tmp_path: Path) -
         await read
 
 
-async def test_requests_at_a_partitioned_node_fail_at_once(tmp_path: Path) -> None:
+@pytest.mark.long
+async def test_requests_at_a_partitioned_node_fail_before_their_deadlines(tmp_path: Path) -> None:
     """Another node may answer: what was never proposed can be sent there."""
     async with cluster(tmp_path) as members:
         members[1].network.isolate(1)
@@ -81,6 +84,7 @@ async def test_requests_at_a_partitioned_node_fail_at_once(tmp_path: Path) -> No
         await members[2].put(b"elsewhere")
 
 
+@pytest.mark.long
 async def test_a_node_with_a_one_way_connection_to_the_leader_refuses_requests(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         members[1].network.lost = lambda message: message.sender == 3
