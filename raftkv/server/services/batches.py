@@ -75,19 +75,17 @@ class StoreService:
         self._audit = audit
         self._limits = limits
         self._turns = turns
-        self._sends_away = False
         self._asked_at = 0.0
 
     def methods(self) -> dict[str, Serve]:
         return {paths.OPEN_SESSION: self.open_session}
 
     async def send_away(self) -> None:
-        """Refuse all batches, so that clients use another node. The call returns when no more batches arrive.
+        """Wait until no more batches arrive. A stopping node refuses them, so that clients use another node.
 
         If a stopping node simply closed its connections, callers would not know whether their last batches were
         applied. A refused batch was certainly not applied, so raftkv's client can send it to another node.
         """
-        self._sends_away = True
         loop = asyncio.get_running_loop()
         began = self._asked_at = loop.time()
         while (left_s := min(self._asked_at + QUIET_S, began + SEND_AWAY_MAX_S) - loop.time()) > 0:  # noqa: ASYNC110 - the loop waits for time to pass
@@ -100,7 +98,7 @@ class StoreService:
             InvalidArgument: the batch has more than BATCH_COMMANDS_MAX commands, and none was applied. A batch becomes
                 one log entry, and applying a larger entry would block every node for too long.
         """
-        if self._sends_away:
+        if self._node.serving.is_stopping:
             self._asked_at = asyncio.get_running_loop().time()
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         request = _parse(raw)
@@ -164,7 +162,7 @@ class StoreService:
 
     async def open_session(self, request: store_pb2.OpenSessionRequest, context: Context) -> Any:
         """Open a client session, in which a write is applied only once, even if the client sends it several times."""
-        if self._sends_away:
+        if self._node.serving.is_stopping:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         if self._node.serving.is_cut_off:
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)

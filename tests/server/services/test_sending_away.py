@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -17,7 +18,7 @@ from raftkv.server.services import batches as store_service
 from raftkv.server.services.batches import SEND_AWAY_MAX_S, StoreService
 from tests.server.gates import by_nobody
 
-NOBODY = cast(Node, None)  # A refused batch never reaches the node.
+STOPPING = cast(Node, SimpleNamespace(serving=SimpleNamespace(is_stopping=True)))
 LIMITS = Limits(request_bytes_max=1024, txn_ops_max=1)
 EMPTY = store_pb2.BatchRequest().SerializeToString()
 
@@ -26,7 +27,7 @@ async def test_a_batch_refused_by_a_closing_node_is_reported_as_not_applied() ->
     """gRPC cancels calls that a closing server has not started, and then the client cannot know whether a write was
     applied.
     """
-    store = StoreService(NOBODY, LIMITS, LongReadLimit())
+    store = StoreService(STOPPING, LIMITS, LongReadLimit())
     going = asyncio.create_task(store.send_away())
     await asyncio.sleep(0)
 
@@ -39,7 +40,7 @@ async def test_a_batch_refused_by_a_closing_node_is_reported_as_not_applied() ->
 
 async def test_a_closing_node_waits_a_limited_time_for_its_clients_to_leave(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_service, "QUIET_S", 0.9 * SEND_AWAY_MAX_S)  # Longer than a pause of a busy host.
-    store = StoreService(NOBODY, LIMITS, LongReadLimit())
+    store = StoreService(STOPPING, LIMITS, LongReadLimit())
     began = time.monotonic()
     going = asyncio.create_task(store.send_away())
 

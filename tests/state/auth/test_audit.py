@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from raftkv.errors import ConfigError
+from raftkv.node.health.serving import Serving
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server import audit
 from raftkv.server.audit import AuditLog
@@ -175,7 +176,7 @@ async def test_the_audit_log_has_writes_whose_client_has_disconnected(tmp_path: 
     """They might be applied nevertheless."""
     noting = AuditLog(str(tmp_path / "audit"))
     busy_node: Any = SimpleNamespace(
-        serving=SimpleNamespace(is_cut_off=False), bytes_in_use=0, submit=lambda *_, **__: asyncio.Event().wait()
+        serving=Serving(timeout_s=1), bytes_in_use=0, submit=lambda *_, **__: asyncio.Event().wait()
     )
     limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
     store = StoreService(busy_node, limits, LongReadLimit(), noting)
