@@ -511,9 +511,7 @@ _TELLERS: dict[str, Callable[[Placed], str]] = {
     "health": _health,
     "objection": lambda event: f"{event.node} and a quorum found the network link of {event.get('peer')} too slow",
     "reach": lambda event: (
-        f"{event.node} cannot reach the cluster, and refuses requests"
-        if event.get("cut_off")
-        else f"{event.node} accepts requests again"
+        f"{event.node} cannot reach the cluster" if event.get("cut_off") else f"{event.node} reaches the cluster again"
     ),
     "drill": _drill,
     "backup": lambda event: f"{event.node} sent a backup to a client: {event.get('bytes', 0):,} bytes",
