@@ -40,6 +40,7 @@ WORKER_BYTES_MAX: Final = 1024
 CLAIM_S: Final = 0.2
 """Time for a woken worker to claim its job, before another one is woken."""
 HEAD_START_S: Final = 0.03
+"""It doubles, up to `CLAIM_S`, whenever a worker was woken in vain, because claims take longer with slow disks or links."""
 RECENT_MAX: Final = 64
 """The claims of this many last woken workers count as those of their node."""
 LINGER_S: Final = 2.0
@@ -115,6 +116,7 @@ class _Room:
         self._recent: deque[bytes] = deque(maxlen=RECENT_MAX)
         self._is_first = True
         """Whether a worker of this room has claimed the last job."""
+        self._head_start_s = HEAD_START_S
         self._wakes_from = math.inf
         self._timer: asyncio.TimerHandle | None = None
         self._looking: asyncio.Task[None] | None = None
@@ -178,6 +180,10 @@ class _Room:
         worker = token.rpartition(b".")[0]
         self._woken.pop(worker, None)
         self._is_first = worker in self._recent
+        if self._is_first:
+            self._head_start_s = HEAD_START_S
+        elif self._woken:
+            self._head_start_s = min(2 * self._head_start_s, CLAIM_S)
 
     async def _look_again(self) -> None:
         try:
@@ -214,7 +220,7 @@ class _Room:
         if not (jobs := seen.free_count or int(due_at <= now)):
             self._wakes_from = math.inf
             return due_at
-        self._wakes_from = min(self._wakes_from, now if self._is_first else now + HEAD_START_S)
+        self._wakes_from = min(self._wakes_from, now if self._is_first else now + self._head_start_s)
         if now < self._wakes_from:
             return self._wakes_from
         self._woken = {worker: one for worker, one in self._woken.items() if one[0] > now}
