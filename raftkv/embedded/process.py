@@ -378,7 +378,7 @@ def _configured(home: Home, settings: Settings, flags: MemberFlags) -> tuple[Ser
     config = replace(
         config,
         cluster_version_wait_s=max(0.0, CLUSTER_VERSION_WAIT_S - (0.0 if urls else home.upgraded_s())),
-        limit_history=not config.keeps_history,
+        limit_history=config.limit_history or not config.keeps_history,
     )
     # If the application has set other client URLs, add the member's own socket.
     if sockets["kv"] not in config.listen_client_urls:

@@ -116,7 +116,7 @@ class Frame(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., padding: _Optional[bytes] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history")
+    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history", "has_retention")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +128,7 @@ class Profile(_message.Message):
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
     CORRUPT_CHECK_S_FIELD_NUMBER: _ClassVar[int]
     KEEPS_HISTORY_FIELD_NUMBER: _ClassVar[int]
+    HAS_RETENTION_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     memory_bytes: int
     room_bytes: float
@@ -139,7 +140,8 @@ class Profile(_message.Message):
     wall_ms: int
     corrupt_check_s: float
     keeps_history: bool
-    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ...) -> None: ...
+    has_retention: bool
+    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ..., has_retention: _Optional[bool] = ...) -> None: ...
 
 class Condition(_message.Message):
     __slots__ = ("term", "commit_index", "wait_s", "objects", "speed", "is_chosen")

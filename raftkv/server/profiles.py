@@ -26,13 +26,15 @@ LIMITED_RETENTION_S = 3600.0
 
 def profile_of(config: ServerConfig) -> Profile:
     """Return the part of a profile that follows from the flags."""
-    retention_s = config.auto_compaction_s or (LIMITED_RETENTION_S if config.limit_history else inf)
+    has_retention = bool(config.auto_compaction_s or config.auto_compaction_revisions or config.keeps_history)
+    retention_s = LIMITED_RETENTION_S if config.limit_history and not has_retention else config.auto_compaction_s or inf
     return Profile(
         quota_bytes=config.quota_backend_bytes,
         retention_s=inf if config.auto_compaction_revisions else retention_s,
         retention_revisions=config.auto_compaction_revisions or inf,
         limits_history=config.limit_history,
         keeps_history=config.keeps_history,
+        has_retention=has_retention,
         corrupt_check_s=config.corrupt_check_time_s or inf,
         voters=config.voters or 0,
         version_wait_s=config.cluster_version_wait_s,

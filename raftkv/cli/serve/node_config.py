@@ -71,7 +71,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         initial_cluster=initial_cluster,
         auto_compaction_s=retention_s,
         auto_compaction_revisions=revisions,
-        keeps_history=not flags["limit_history"] and (keeps_all or "limit_history" in given),
+        keeps_history=keeps_all or ("limit_history" in given and not flags["limit_history"]),
         audit_log=flags["audit_log"],
         tls=TlsConfig(**_fields(CLIENT_TLS, flags)),
         peer_tls=TlsConfig(**_fields(PEER_TLS, flags), is_for_peers=True),

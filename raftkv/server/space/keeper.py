@@ -12,7 +12,7 @@ from typing import Final
 from raftkv.errors import NO_SPACE, Compacted, RequestError, ResourceExhausted
 from raftkv.node import Node
 from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.server.background.compaction import CHANGE_S, Retention, compact
+from raftkv.server.background.compaction import CHANGE_S, compact
 from raftkv.server.profiles import LIMITED_RETENTION_S, Profiles
 from raftkv.server.space.alarm import SpaceAlarm
 from raftkv.server.space.capacity import Capacity
@@ -33,6 +33,8 @@ RETRY_S: Final = 1.0
 SLOWED_KEYS_PER_S: Final = 500
 SLOWED_SHARE_PER_S: Final = 0.005
 """Well below the rate of an eviction, which competes with the writes at all members."""
+FLOOD_S: Final = 60.0
+"""Older growth is no sign of a flood. It can be data that no compaction will free."""
 
 
 class SpaceKeeper:
@@ -53,6 +55,7 @@ class SpaceKeeper:
         """Evictable values since the last measurement."""
         self._is_unattended = False
         self._slowed_until = 0.0
+        self._growth_counts_until = 0.0
         self._is_due = asyncio.Event()
 
     def is_near(self) -> bool:
@@ -106,6 +109,8 @@ class SpaceKeeper:
         least = min(size, self._facts.least_bytes)
         if self._count.compacted != machine.compact_revision:
             self._count, least = HistoryCount(machine.compact_revision), size
+        if size > FREE_AT * limit and (now := asyncio.get_running_loop().time()) >= self._growth_counts_until:
+            least, self._growth_counts_until = size, now + FLOOD_S
         self._is_unattended |= has_evictable and self._alarm.leads
         self._facts = Facts(
             size_bytes=size,
@@ -180,7 +185,9 @@ class SpaceKeeper:
 def history_of(profiles: Profiles) -> History:
     if profiles.agreed(lambda one: not one.limits_history):
         return History.KEPT if profiles.agreed(lambda one: one.keeps_history) else History.DEFAULT
-    return History.SHORT if Retention.of(profiles).seconds == LIMITED_RETENTION_S else History.LIMITED
+    # Release 0.5 does not send `has_retention`.
+    has_retention = profiles.agreed(lambda one: one.has_retention or one.retention_s != LIMITED_RETENTION_S)
+    return History.LIMITED if has_retention else History.SHORT
 
 
 def _uncommitted(store: Store) -> tuple[int, int, bool]:

@@ -4,6 +4,8 @@ from math import inf
 
 import pytest
 
+from raftkv.cli.serve.command import serve
+from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import history_of
@@ -86,9 +88,19 @@ def test_a_limited_history_never_fills_the_store(flags, live, growth):
         ({"auto_compaction_s": 3600}, History.DEFAULT),
         ({"keeps_history": True}, History.KEPT),
         ({"limit_history": True}, History.SHORT),
+        ({"limit_history": True, "auto_compaction_s": 3600}, History.LIMITED),
         ({"limit_history": True, "auto_compaction_s": 86400}, History.LIMITED),
         ({"limit_history": True, "auto_compaction_revisions": 5}, History.LIMITED),
     ],
 )
 def test_the_flags_decide_when_history_gives_way(tmp_path, flags, history):
     assert history_of(profiles_of(profile_of(ServerConfig(data_dir=tmp_path, **flags)))) is history
+
+
+def test_limit_history_does_not_turn_a_retention_of_0_into_an_hour(tmp_path):
+    words = [f"--data-dir={tmp_path}", "--limit-history=true", "--auto-compaction-retention=0"]
+    flags = serve.make_context("serve", words).params
+
+    profile = profile_of(config_from(flags, given={"limit_history", "auto_compaction_retention"}))
+
+    assert (profile.retention_s, history_of(profiles_of(profile))) == (inf, History.LIMITED)

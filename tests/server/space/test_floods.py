@@ -1,0 +1,41 @@
+"""Small cache writes wait only while an almost full database grows fast."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.config import ServerConfig
+from raftkv.server.profiles import profile_of
+from raftkv.server.space.keeper import SpaceKeeper
+from tests.server.profiles import profiles_of
+
+
+async def waits_after(sizes, profiles):
+    """Return whether a write waits after a new member has measured these percentages of its limit."""
+    left = list(sizes)
+    node = SimpleNamespace(
+        stopped=SimpleNamespace(done=lambda: not left),
+        read_local=lambda *_, **__: asyncio.sleep(0, (left.pop(0), 0, True)),
+    )
+    machine = SimpleNamespace(compact_revision=0, bytes_in_use=0)
+    capacity = SimpleNamespace(look=lambda: None, usable_bytes=lambda *_: 100, share=0)
+    alarm = SimpleNamespace(leads=False, is_raised=False, warn=lambda: None, change=lambda _: asyncio.sleep(0))
+    keeper = SpaceKeeper(node, machine, capacity, profiles, alarm)
+    await keeper.keep_measuring()
+    write = asyncio.create_task(keeper.admit_small(1, 1, timeout_s=5))
+    await asyncio.sleep(0)
+    return write.cancel()
+
+
+@pytest.mark.parametrize(
+    ("sizes", "is_slow", "waits"),
+    [([90], False, False), ([81, 90], True, False), ([81, 90], False, True)],
+    ids=["restart", "slow growth", "flood"],
+)
+def test_only_a_flood_delays_small_evictable_writes(tmp_path, monkeypatch, sizes, is_slow, waits):
+    if is_slow:
+        monkeypatch.setattr("raftkv.server.space.keeper.FLOOD_S", 0)
+    profiles = profiles_of(profile_of(ServerConfig(data_dir=tmp_path)))
+
+    assert asyncio.run(waits_after(sizes, profiles)) is waits
