@@ -29,7 +29,7 @@ OTHER_SUBJECTS = {
 }
 """The pages of the API reference that follow those of the table in api.md."""
 FULLY_DOCUMENTED = tuple(f"raftkv.{name}" for name in (*raftkv.__all__, "testing"))
-INTERNAL_MEMBERS = {"__init__", "__new__", "finish", "inner", "only_user", "write", "write_done"}
+INTERNAL_MEMBERS = {"__init__", "__new__", "client", "finish", "inner", "only_user", "write", "write_done"}
 
 project = "raftkv"
 release = RELEASE
