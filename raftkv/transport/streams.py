@@ -191,7 +191,8 @@ class Streams:
                     self._verify_divergence(first.hello, str(error))
             elif self._handshake.is_of_cluster(first.hello) and first.hello.sender in self._removed():
                 stream.send(peer_pb2.Frame(removed=True, claim=self._histories.claim()).SerializeToString())
-            self._log_once(log, f"refused a peer from {caller}", str(error))
+            if not self._is_late_call_back(first.hello):
+                self._log_once(log, f"refused a peer from {caller}", str(error))
             stream.refuse(str(error))
             return
         if stream.ended.done():  # The caller has timed out, and might have opened another stream.
@@ -199,6 +200,11 @@ class Streams:
         link = self._links[first.hello.sender]
         stream.send(peer_pb2.Frame(hello=self._handshake.hello(link.node)).SerializeToString())
         await self._run(link, stream, first.hello)
+
+    def _is_late_call_back(self, hello: peer_pb2.Hello) -> bool:
+        """Whether the caller's stream has crossed the one that this node opened to the same process."""
+        link = self._links.get(hello.sender)
+        return link is not None and link.node > self._node_id and link.is_connected and 0 != hello.run_id == link.run_id
 
     async def admit(self, hello: peer_pb2.Hello, *, is_stream: bool = False) -> None:
         """Check a caller, and record its data. Raises PeerError if it is refused."""

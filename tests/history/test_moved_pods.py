@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from raftkv.server.lineage_guard import HOMELESS_S
+from raftkv.transport import streams
 from tests.history.scripts import by_id, simulate
 from tests.sim.tier_three.cluster import Cluster
 from tests.sim.tier_two.loop import PROCESS
@@ -73,6 +74,24 @@ def test_a_moved_pod_connects_to_all_members_before_its_name_follows(moved):
         await asyncio.sleep(2)
         program = hosts[moved].program
         assert await program.run(cluster.network.create_task, cluster.write(program))
+
+    simulate_pods(script)
+
+
+def test_streams_that_cross_cause_no_warning_about_a_clone(monkeypatch):
+    warnings = []
+    monkeypatch.setattr(streams.log, "warning", lambda *words: warnings.append(words))
+
+    async def script(cluster, _dns):
+        first, _, last = by_id(cluster)
+        dialer = last.program.server._transport._streams
+        warnings.clear()
+
+        with pytest.raises(streams.StreamRefused):
+            await last.program.run(cluster.network.create_task, dialer._dial(dialer._links[first.node.raft.node_id]))
+
+        assert cluster.is_whole()
+        assert not warnings
 
     simulate_pods(script)
 
