@@ -43,7 +43,9 @@ _TRANSPORT_FIELDS = frozenset(
     | {b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
 GO_CLIENT_HEADER: Final = "client-api-version"
-"""etcd's Go client sends this header with every call."""
+"""etcd's Go client sends this header, unless its program has an interceptor of its own, as `etcd grpc-proxy` does.
+`metadata_of` therefore adds it to every call from Go.
+"""
 RESUMES_HEADER: Final = "raftkv-resumes"
 """With this header, a client asks a member to end its watch stream early if another member might be better."""
 GRPC_OVERHEAD_BYTES = 512 * 1024
@@ -154,6 +156,8 @@ def metadata_of(fields: Fields) -> Metadata:
     """Return the headers that gRPC and HTTP do not use themselves. Raises RequestError for malformed base64."""
     found: list[tuple[str, str | bytes]] = []
     for name, value in fields:
+        if name == b"user-agent" and b"grpc-go/" in value:
+            found.append((GO_CLIENT_HEADER, ""))
         if name[:1] == b":" or name in _TRANSPORT_FIELDS:
             continue
         if name.endswith(b"-bin"):

@@ -45,14 +45,16 @@ def test_all_health_checks_report_a_member_that_refuses(endpoint):
         assert b"use another member" in response.read()
 
 
-@pytest.mark.parametrize("is_go", [False, True])
-def test_only_later_writes_of_the_go_client_are_refused_so_that_grpc_repeats_them(endpoint, is_go):
+@pytest.mark.parametrize(("agent", "has_header"), [("other", False), ("other", True), ("grpc-go/1.71.1", False)])
+def test_only_later_writes_of_the_go_client_are_refused_so_that_grpc_repeats_them(endpoint, agent, has_header):
     request, texts = rpc_pb2.PutRequest(key=b"k").SerializeToString(), []
+    is_go = has_header or agent != "other"
+    options = [("grpc.use_local_subchannel_pool", 1), ("grpc.primary_user_agent", agent)]
 
-    with grpc.insecure_channel(endpoint, [("grpc.use_local_subchannel_pool", 1)]) as channel:
+    with grpc.insecure_channel(endpoint, options) as channel:
         for _ in range(3):
             with pytest.raises(grpc.RpcError) as raised:
-                channel.unary_unary(paths.PUT)(request, metadata=[(GO_CLIENT_HEADER, "3.5")] * is_go, timeout=10)
+                channel.unary_unary(paths.PUT)(request, metadata=[(GO_CLIENT_HEADER, "3.5")] * has_header, timeout=10)
             assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
             texts.append(raised.value.details())
 
