@@ -85,7 +85,6 @@ spec:
             - {name: RAFTKV_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
             - {name: RAFTKV_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
             - {name: RAFTKV_AUTO_COMPACTION_RETENTION, value: "24"}
-            - {name: RAFTKV_LIMIT_HISTORY, value: "true"}
           command: [/bin/sh, -ec]
           args:
             - |
