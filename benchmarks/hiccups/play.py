@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import re
 import signal
@@ -24,6 +25,7 @@ from benchmarks.hiccups import clients
 from benchmarks.hiccups.balancer import balancer
 from benchmarks.hiccups.clients import DEADLINE_S, TTL_S, WAITERS, Wait
 from benchmarks.hiccups.rows import ROWS, STEP_S, Deployment, Stop
+from raftkv.client.transport.leader_search import WRITES_BEFORE
 from raftkv.errors import RaftkvError
 from raftkv.lab.drill.writer import Writer
 from tests.rigs.hosts import Host
@@ -34,6 +36,8 @@ BEFORE_S: Final = TTL_S / 3 - 0.5
 CALLS_BEFORE_S: Final = 0.5
 AFTER_S: Final = 1.5
 CALLER_PER_S: Final = 2.5
+MOVER_PER_S: Final = 30
+"""Puts of the client that follows the leader: enough for another move within `AFTER_S`."""
 PROXY_PORT: Final = 23790
 _STOPPED: Final = re.compile(r"connection|EOF|closing|closed|stopp|shutting down|goaway|cancel", re.IGNORECASE)
 
@@ -55,12 +59,18 @@ class Round:
         self._waiters: list[tuple[str, Wait, asyncio.Task[str | None]]] = []
         self._errors: dict[str, Counter[str]] = {kind: Counter() for kind in ("failed", "ended", "in_flight")}
         self._longest_s = 0.0
+        self._moves = 0
 
     async def play(self) -> dict[str, Any]:
+        log = logging.getLogger("raftkv.client")
+        log.setLevel(logging.INFO)
+        log.addFilter(self._count_move)
+        self._stack.callback(log.removeFilter, self._count_move)
         cluster = self._deployment.cluster
         ways = {"all": cluster.endpoints(0)}
         for place, member in enumerate(cluster.members):
             ways[f"via {member.name}"] = [await self._enter(balancer(self._deployment, place))]
+        await self._add_mover(ways["all"])
         await asyncio.gather(*(self._connect(way, ways[way], port) for port, way in enumerate(ways, PROXY_PORT)))
         await asyncio.gather(self._compact_behind_waiters(), asyncio.sleep(BEFORE_S - CALLS_BEFORE_S))
         leader = (await asyncio.to_thread(self._deployment.leader_first))[0]
@@ -79,12 +89,27 @@ class Round:
             **{kind: errors.total() for kind, errors in self._errors.items()},
             "calls": sum(writer.acknowledged + writer.errors.total() for writer, _ in self._writers),
             "waiters": len(self._waiters),
+            "moves": self._moves,
             "longest_s": round(self._longest_s, 2),
             "lasted_s": round(lasted_s, 2),
             "began": clock,
             "leader": leader.name,
             "errors": self._errors,
         }
+
+    def _count_move(self, record: logging.LogRecord) -> bool:
+        self._moves += record.getMessage().startswith("moved to the leader")
+        return True
+
+    async def _add_mover(self, endpoints: list[str]) -> None:
+        """Add a writer that begins at a follower, moves to the leader before the hiccup, and later to a new leader."""
+        leader = (await asyncio.to_thread(self._deployment.leader_first))[0]
+        leader_last = sorted(endpoints, key=lambda endpoint: endpoint == leader.endpoint)
+        client = await self._enter(raftkv.aio.connect(leader_last, timeout=DEADLINE_S))
+        for _ in range(WRITES_BEFORE + 1):  # Concurrent puts would share a batch, and count once.
+            await client.put(clients.KEY, "")
+        call = partial(self._call, "mover", "all", partial(clients.asyncio_call, client))
+        self._writers.append((Writer(lambda number: call(2 * number + 1), callers=1), MOVER_PER_S))
 
     async def _connect(self, way: str, endpoints: list[str], port: int) -> None:
         go = await self._enter(go_client(endpoints, port))
@@ -100,8 +125,6 @@ class Round:
         for kind, (call, callers) in calls.items():
             writer = Writer(partial(self._call, kind, way, call), callers=callers)
             self._writers.append((writer, callers * CALLER_PER_S))
-        if len(endpoints) > 1:  # After these writes, this client prefers the leader, unlike the blocking one.
-            await asyncio.gather(*(client.put(clients.KEY, "") for _ in range(64)))
         lease = await client.lease(3600, renew=False)
         for waiter in WAITERS:
             wait = await Wait.blocked(endpoints, client, f"waiters/{self._name}/{port}/{waiter.__name__}", lease.id)
