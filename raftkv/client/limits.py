@@ -53,7 +53,8 @@ class Limits:
         queue_operations_max: maximum number of operations in the queue. If the queue is full, new callers wait.
         queue_bytes_max: maximum total size of the operations in the queue.
         stall_s: if a server sends nothing for this number of seconds while calls wait for a response, the client
-            switches to the next endpoint, or connects again to its only one. It waits longer after slow responses.
+            switches to the next endpoint, or connects again to its only one. It waits longer after slow responses,
+            and less after a move to the leader.
         connect_timeout_s: time limit of an attempt to connect, in seconds.
     """
 

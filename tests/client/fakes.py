@@ -126,6 +126,7 @@ class FakeStore:
         self.batches: list[int] = []
         self.unary = self.watching = self.watches_created = self.watch_streams = self.streams = 0
         self.logins = 0
+        self.login_s = 0.0
         self.expired_tokens: set[str] = set()
         self.in_flight_max = 0
         self.gate = asyncio.Event()
@@ -217,6 +218,8 @@ class FakeStore:
 
     async def _authenticate(self, request: rpc_pb2.AuthenticateRequest, context: Any) -> rpc_pb2.AuthenticateResponse:
         self.logins += 1
+        if self.login_s:
+            await asyncio.sleep(self.login_s)
         return rpc_pb2.AuthenticateResponse(header=self._header(), token=f"token {self.logins}")
 
     async def _open_session(self, request: Any, context: Any) -> store_pb2.OpenSessionResponse:

@@ -62,6 +62,36 @@ def test_a_large_request_gets_time_to_reach_a_single_endpoint():
     assert [wait_s(Silence(0.5, count), 1, size=10**6) for count in (1, 3)] == [10.5, 0.5]
 
 
+def test_a_client_that_has_moved_to_the_leader_waits_for_one_election_timeout():
+    silence = Silence(0.5, 3)
+    silence.moved_to_leader()
+
+    assert wait_s(silence, 1) == 0.3
+    silence.left()
+    assert wait_s(silence, 2) == 0.5
+
+
+async def test_a_slow_login_at_a_single_endpoint_is_not_repeated(store, monkeypatch):
+    monkeypatch.setattr("raftkv.client.transport.silence.LOGIN_S", WAIT_S)
+    store.login_s = 0.3
+    async with raftkv.aio.connect(store.address, user="ann", password="x", limits=Limits(stall_s=0.05)) as kv:
+        await kv.get("k", timeout=WAIT_S)
+
+    assert store.logins == 1
+
+
+@pytest.mark.long
+def test_a_revocation_at_a_paused_server_stays_unknown_although_its_last_attempt_was_never_sent():
+    with raftkv.testing.cluster(1) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        lease = kv.lease(600)
+        cluster.pause("n1")
+        with pytest.raises(raftkv.DeadlineExceeded) as caught:
+            lease.revoke(timeout=3)
+        cluster.resume("n1")
+
+    assert caught.value.outcome is raftkv.Outcome.UNKNOWN
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("is_direct", [False, True], ids=["engine", "direct line"])
 async def test_a_write_leaves_a_silent_server_behind_one_address(new_store, monkeypatch, is_direct):

@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 from raftkv.client.coordination.local_turn import running_task
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.errors import Cancelled, DeadlineExceeded, RequestError, Unavailable
+from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
 
 log = logging.getLogger("raftkv.client")
 
@@ -133,17 +133,20 @@ async def repeated(
     """
     end = time.monotonic() + timeout
     is_told = False
+    doubt = ""  # The error text of the last attempt that might have been applied.
     while True:
         left = end - time.monotonic()
         try:
             return await home.usable().perform(make(), attempt_s(left))
         except (Unavailable, DeadlineExceeded) as error:
+            if error.outcome is Outcome.UNKNOWN:
+                doubt = error.message
             if end - time.monotonic() <= PAUSE_S:
+                if doubt:
+                    error.outcome = Outcome.UNKNOWN
                 if isinstance(error, DeadlineExceeded):
-                    raise type(error)(
-                        f"the deadline passed: {error.message.removeprefix('the deadline passed: ')}",
-                        outcome=error.outcome,
-                    ) from None
+                    why = (doubt or error.message).removeprefix("the deadline passed: ")
+                    raise type(error)(f"the deadline passed: {why}", outcome=error.outcome) from None
                 raise
             if math.isinf(timeout) and not is_told:
                 logger.warning("a call without a time limit waits for a server: %s", error)

@@ -160,7 +160,12 @@ class InFlightCall:
         """Return the time at which the server counts as silent; see `Silence.leave_at`."""
         moves = min(operation.moves for operation in self.operations)
         return self.connection.silence.leave_at(
-            sent_at=self.started, deadline=self.latest, heard_at=self.connection.answered_at, moves=moves, size=size
+            sent_at=self.started,
+            deadline=self.latest,
+            heard_at=self.connection.answered_at,
+            moves=moves,
+            size=size,
+            logs_in=self.connection.token is None,
         )
 
     @property

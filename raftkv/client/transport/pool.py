@@ -72,6 +72,7 @@ class Pool:
     def move_to(self, leader: Connection) -> None:
         """Replace the current connection, which has not failed."""
         former, self.current = self.current, leader
+        self.silence.moved_to_leader()
         log.info("moved to the leader at %s", leader.address)
         if former is not None:
             self.drop(former)

@@ -238,13 +238,15 @@ class WatchPool:
 
     async def _look_for_life(self) -> None:
         """While there are watches or waits, check their servers, and leave a server that does not respond."""
+        pause_s = QUIET_S
         while self._watches or self._waits or self._waited_on:
             self._waited_on.clear()
-            await asyncio.sleep(QUIET_S)
+            await asyncio.sleep(pause_s)
             followed = {stream.connection for stream in self._streams} | {*self._waits.values()}
             followed.update(one for one in self._waited_on if not one.retired)
-            quiet = [one for one in followed if time.monotonic() - one.answered_at >= QUIET_S]
-            if quiet:
+            quiet_in_s = {one: one.answered_at + QUIET_S - time.monotonic() for one in followed}
+            pause_s = min((left_s for left_s in quiet_in_s.values() if left_s > 0), default=QUIET_S)
+            if quiet := [one for one, left_s in quiet_in_s.items() if left_s <= 0]:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
         self._looking = None
 
