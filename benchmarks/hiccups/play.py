@@ -25,7 +25,6 @@ from benchmarks.hiccups import clients
 from benchmarks.hiccups.balancer import balancer
 from benchmarks.hiccups.clients import DEADLINE_S, TTL_S, WAITERS, Wait
 from benchmarks.hiccups.rows import ROWS, STEP_S, Deployment, Stop
-from raftkv.client.transport.leader_search import WRITES_BEFORE
 from raftkv.errors import RaftkvError
 from raftkv.lab.drill.writer import Writer
 from tests.rigs.hosts import Host
@@ -36,6 +35,8 @@ BEFORE_S: Final = TTL_S / 3 - 0.5
 CALLS_BEFORE_S: Final = 0.5
 AFTER_S: Final = 1.5
 CALLER_PER_S: Final = 2.5
+MOVER_PUTS_BEFORE: Final = 33
+"""One more than `leader_search.WRITES_BEFORE`, which the client of a release might lack."""
 MOVER_PER_S: Final = 30
 """Puts of the client that follows the leader: enough for another move within `AFTER_S`."""
 PROXY_PORT: Final = 23790
@@ -106,8 +107,11 @@ class Round:
         leader = (await asyncio.to_thread(self._deployment.leader_first))[0]
         leader_last = sorted(endpoints, key=lambda endpoint: endpoint == leader.endpoint)
         client = await self._enter(raftkv.aio.connect(leader_last, timeout=DEADLINE_S))
-        for _ in range(WRITES_BEFORE + 1):  # Concurrent puts would share a batch, and count once.
+        for _ in range(MOVER_PUTS_BEFORE):  # Concurrent puts would share a batch, and count once.
             await client.put(clients.KEY, "")
+        end = time.monotonic() + SETTLE_S  # The start of the other clients would distort its comparison of distances.
+        while not self._moves and time.monotonic() < end:  # noqa: ASYNC110 - with etcd, it never moves
+            await asyncio.sleep(0.05)
         call = partial(self._call, "mover", "all", partial(clients.asyncio_call, client))
         self._writers.append((Writer(lambda number: call(2 * number + 1), callers=1), MOVER_PER_S))
 
