@@ -3,8 +3,8 @@
     watch of the queue ──► count the free jobs ──► answer one waiting call ──► its worker sends the command `claim`
 
 A waiting call changes nothing, so a worker that leaves takes no job with it, and can repeat the call at any node. If a
-woken worker claims nothing, the next one is woken. The worker that came last is woken first, so that those which are
-never needed have no lease to renew.
+woken worker claims nothing, two more are woken, because a failed host leaves the calls of all its workers behind. The
+worker that came last is woken first, so that those which are never needed have no lease to renew.
 
 Nodes do not know each other's waiters. The node whose worker has claimed the last job wakes one at once, and the others
 give it a head start.
@@ -111,6 +111,8 @@ class _Room:
         self._waiters: dict[_Waiter, None] = {}
         self._woken: dict[bytes, tuple[float, int]] = {}
         """By worker: until when its claim is expected, and for how many jobs."""
+        self._unclaimed = 0
+        """Number of expected claims that have not come, since the last one that did."""
         self._seen = store_pb2.WaitForJobsResponse()
         self._is_stale = self._is_ended = False
         self._recent: deque[bytes] = deque(maxlen=RECENT_MAX)
@@ -179,6 +181,7 @@ class _Room:
     def _note_claim(self, token: bytes) -> None:
         worker = token.rpartition(b".")[0]
         self._woken.pop(worker, None)
+        self._unclaimed = 0
         self._is_first = worker in self._recent
         if self._is_first:
             self._head_start_s = HEAD_START_S
@@ -218,13 +221,14 @@ class _Room:
             return math.inf
         due_at = seen.due_ns / 1e9 - next(reversed(self._waiters)).offset_s if seen.due_ns else math.inf
         if not (jobs := seen.free_count or int(due_at <= now)):
-            self._wakes_from = math.inf
+            self._wakes_from, self._unclaimed = math.inf, 0
             return due_at
         self._wakes_from = min(self._wakes_from, now if self._is_first else now + self._head_start_s)
         if now < self._wakes_from:
             return self._wakes_from
+        self._unclaimed += sum(count for until, count in self._woken.values() if until <= now)
         self._woken = {worker: one for worker, one in self._woken.items() if one[0] > now}
-        jobs -= sum(count for _, count in self._woken.values())
+        jobs += self._unclaimed - sum(count for _, count in self._woken.values())
         while jobs > 0 and self._waiters:
             waiter, _ = self._waiters.popitem()
             if not waiter.result.done():

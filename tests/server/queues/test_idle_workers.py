@@ -77,6 +77,26 @@ async def test_the_next_worker_is_woken_if_a_woken_one_claims_nothing(tmp_path):
         assert [seen.free_count for seen in await asyncio.gather(*waiting.calls)] == [1, 1]
 
 
+async def test_the_workers_of_a_failed_host_are_passed_over_in_a_few_rounds(tmp_path, monkeypatch):
+    wake, rounds = idle_workers._Room._wake, []
+
+    def counted_wake(room):
+        before = len(room._waiters)
+        again_at = wake(room)
+        rounds.append(before - len(room._waiters))
+        return again_at
+
+    monkeypatch.setattr(idle_workers._Room, "_wake", counted_wake)
+    monkeypatch.setattr(idle_workers, "CLAIM_S", 0.01)
+    async with waiting_at(tmp_path) as waiting:
+        await waiting.add(63)
+
+        await waiting.write(put(b"q/jobs/a"))
+        await waiting.calls[0]
+
+        assert list(filter(None, rounds)) == [1, 2, 4, 8, 16, 32]
+
+
 async def test_a_delayed_job_wakes_one_worker_by_the_clock_of_this_worker(tmp_path, monkeypatch):
     monkeypatch.setattr(idle_workers, "CLAIM_S", 600)
     async with waiting_at(tmp_path) as waiting:
