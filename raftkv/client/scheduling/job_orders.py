@@ -198,7 +198,8 @@ class JobOrders:
             item, notes = (found.first for found in ranges_in(await requests.transact(store.read(key))))
             if item is not None and item.mod_revision == claim.mod_revision:
                 job = StoredJob(key, item, notes_of(item, notes))
-                await Claim(requests, order.bid(job, is_ahead=False), item).give_back()
+                if job.notes.version < item.version:  # Otherwise, another task has just returned it.
+                    await Claim(requests, order.bid(job, is_ahead=False), item).give_back()
 
         await asyncio.gather(*map(give_back, ours))
         return bool(ours)

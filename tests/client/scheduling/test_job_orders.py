@@ -8,7 +8,8 @@ import pytest
 
 import raftkv
 import raftkv.aio
-from raftkv.client.scheduling.job_orders import CLAIM
+from raftkv.client.scheduling.claims import QueueRequests
+from raftkv.client.scheduling.job_orders import CLAIM, JobOrders
 from raftkv.client.transport.engine import Engine
 from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.errors import Code
@@ -109,6 +110,36 @@ async def test_the_job_of_an_order_that_is_applied_after_its_deadline_returns(qu
         assert len((await late[0]()).jobs) == 1
 
         await asyncio.to_thread(wait_for, lambda: states(queue) == {("waiting", 0, None)})
+
+
+async def test_an_order_that_two_tasks_undo_returns_its_attempt_once(queue, node, monkeypatch):
+    undo, get, results = JobOrders.undo, QueueRequests.get, []
+
+    async def lose_the_response(send):
+        await send()
+        raise raftkv.DeadlineExceeded("no answer", outcome=raftkv.Outcome.UNKNOWN)
+
+    async def overtaken_undo(orders, order):
+        async def slow_get(requests, key):
+            monkeypatch.setattr(QueueRequests, "get", get)
+            claim = await get(requests, key)
+            results.append(await undo(orders, order))
+            return claim
+
+        await is_done.wait()
+        monkeypatch.setattr(QueueRequests, "get", slow_get)
+        results.append(await undo(orders, order))
+
+    is_done = asyncio.Event()
+    at_next_order(monkeypatch, lose_the_response)
+    monkeypatch.setattr(JobOrders, "clear_doubt", overtaken_undo)
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv:
+        taking = kv.queue(queue.name, ttl=600)
+        await (await taking.get(timeout=WAIT_S)).done()
+        is_done.set()
+        await eventually(lambda: results == [True, True])
+
+    assert states(queue) == {("waiting", 0, None)}
 
 
 async def test_a_job_is_finished_although_the_store_has_no_room_for_the_next_claim(queue, node, monkeypatch):
