@@ -13,6 +13,7 @@ from benchmarks.harness.systems import COMMANDS, running
 from benchmarks.ordinary import zones
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
+from tests.rigs import delay
 from tests.rigs.scratch import scratch_directory
 
 COUNTED: Final = (sys.executable, "-m", "benchmarks.ordinary.counted_node", "serve")
@@ -30,11 +31,11 @@ def running_counted(system: str, round_trip_ms: float = 0) -> Iterator[LocalClus
         with running(system, command=command) as cluster:
             yield cluster
         return
-    with zones.listeners(3) as gates:
+    with delay.listeners(3) as gates:
         command = zones.advertising(gates, command)
         with LocalCluster.temporary(command=command, proxy=False, parent=scratch_directory()) as cluster:
             ports = [node.peer_port for node in cluster.state.nodes.values()]
-            with zones.relaying(dict(zip(gates, ports, strict=True)), round_trip_ms / 1000):
+            with delay.relaying(dict(zip(gates, ports, strict=True)), round_trip_ms / 1000):
                 cluster.up()
                 yield cluster
                 cluster.kill(*cluster.names)  # Without links, the leader would wait long for a successor.

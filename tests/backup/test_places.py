@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 import hashlib
 import os
-import time
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,7 +22,7 @@ from tests.server.tie_breakers.s3_server import Reply
 
 @pytest.fixture
 def server(s3, monkeypatch):  # noqa: F811 - the fixture
-    monkeypatch.setattr(time, "sleep", lambda _: None)
+    monkeypatch.setattr("botocore.endpoint.time", SimpleNamespace(sleep=lambda _: None))
     return s3
 
 
@@ -57,7 +57,7 @@ def test_each_passing_failure_is_retried_for_half_a_minute(server, bucket, monke
         server.objects.clear()
 
     pauses, server.after_write = [], failure
-    monkeypatch.setattr(time, "sleep", fail_again)
+    monkeypatch.setattr("botocore.endpoint.time", SimpleNamespace(sleep=fail_again))
 
     with pytest.raises(BackupError):
         bucket.put("x", b"")
@@ -72,7 +72,7 @@ def test_a_refused_connection_is_retried_only_after_a_response(server, bucket, m
         bucket.get("x")
     server.shutdown()
     server.server_close()
-    monkeypatch.setattr(time, "sleep", (pauses := []).append)
+    monkeypatch.setattr("botocore.endpoint.time", SimpleNamespace(sleep=(pauses := []).append))
 
     with pytest.raises(BackupError, match="refused"):
         bucket.put("x", bytes(places.LARGE_BYTES + 1))  # A large object gets a new connection.

@@ -10,9 +10,9 @@ import pytest
 
 import raftkv
 import raftkv.testing
-from benchmarks.ordinary import zones
 from raftkv.client.transport import engine, leader_search
 from raftkv.lab.cluster.ports import port_of
+from tests.rigs import delay
 from tests.support import WAIT_S, free_port, wait_for
 
 PATIENT = {"timeout": WAIT_S, "limits": raftkv.Limits(stall_s=WAIT_S)}
@@ -92,8 +92,8 @@ def test_a_client_does_not_move_to_a_distant_leader(endpoints, caplog, monkeypat
 
     monkeypatch.setattr(leader_search, "_is_as_near", recorded)
     with (
-        zones.listeners(1) as (far,),
-        zones.relaying({far: int(endpoints[2].split(":")[1])}, 0.1),
+        delay.listeners(1) as (far,),
+        delay.relaying({far: int(endpoints[2].split(":")[1])}, 0.1),
         raftkv.connect([endpoints[0], f"127.0.0.1:{port_of(far)}"], **PATIENT) as kv,
     ):
         wait_for(lambda: kv.put("k", "v") and len(verdicts) > 1, "two searches")

@@ -9,6 +9,7 @@ from raftkv.node.membership.spares import SETTLE_S
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.state.machine import promised_votes
+from tests.node.support import peers_after
 from tests.raft.cluster import Group, change, cluster, voters
 
 
@@ -25,7 +26,7 @@ def test_a_restarted_leader_does_not_undo_a_replacement_that_it_finds_in_its_log
         settings=lambda: settings,
         connected=lambda: {2, 3},
         zones=dict,
-        lags=Lags(group[1], 0).measured,
+        lags=Lags(group[1], peers_after(), 0).measured,
         now_s=100.0,
         step_s=60.0,
     )
@@ -50,7 +51,7 @@ class Watched:
             settings=lambda: settings,
             connected=lambda: group.up,
             zones=dict,
-            lags=Lags(group[1], 0).measured,
+            lags=Lags(group[1], peers_after(), 0).measured,
             now_s=0.0,
             step_s=STEP_S,
         )
