@@ -106,7 +106,7 @@ class Dispatcher:
         """
         orders = self._orders
         has_backlog = orders.is_offered and orders.free_count >= AHEAD_SHARE and not orders.is_held_up
-        if not has_backlog or worker.ready or not worker.wanted_ahead() or self._has_chores() or not is_recent(claim):
+        if not has_backlog or worker.ready or not worker.is_looping() or self._has_chores() or not is_recent(claim):
             return False
         # While this job runs, no other can begin alone. `valuerefs` is safe on any thread.
         if claim.bid.is_alone or any((queue := one()) and queue.waits_to_be_alone for one in self._all.valuerefs()):

@@ -104,7 +104,11 @@ class JobSearch:
 
     async def tidy(self) -> None:
         """Delete IDs and notes that an old worker has left behind. A search does so on its way."""
-        if not (await self._page(b"", None, PAGE_MIN)).orphans:  # Otherwise, the next step continues.
+        store = self._store
+        (notes,) = ranges_in(await self._requests.transact(store.first_notes(PAGE_MIN)))
+        # The page ends with these notes, because the server would otherwise count the whole backlog.
+        end = notes.items[-1].key[len(store.notes) :] + b"\0" if notes.items else None
+        if end is None or not (await self._page(b"", end, PAGE_MIN)).orphans:  # Otherwise, the next step continues.
             await self._sweep_ids()
 
     async def promote_due(self) -> int:

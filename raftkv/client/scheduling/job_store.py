@@ -244,6 +244,10 @@ class JobStore:
         """Read a job and its notes."""
         return TxnRequest(success=[_get(self.jobs + key), _get(self.notes + key)])
 
+    def first_notes(self, limit: int) -> TxnRequest:
+        read = RangeRequest(key=self.notes, range_end=requests.end_of(self.notes), limit=limit, keys_only=True)
+        return TxnRequest(success=[RequestOp(request_range=read)])
+
     def sweep(self, orphan: bytes) -> TxnRequest:
         """Delete notes whose job does not exist."""
         return TxnRequest(compare=[_missing(self.jobs + orphan)], success=[_delete(self.notes + orphan)])

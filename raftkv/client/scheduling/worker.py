@@ -79,6 +79,14 @@ class Worker:
         """Like `wanted_ahead`, for a store that hands out jobs."""
         return min(self._ordered_ahead_max, self.wanted_ahead())
 
+    def is_looping(self) -> bool:
+        """Whether the end of a job should claim the next one. This must not depend on the rate of jobs, or a store that
+        becomes slow would get twice the requests.
+        """
+        if self.is_stopped or self.rules.attempts <= ALONE_ATTEMPTS or len(self.finished_at) < 2:
+            return False
+        return self.finished_at[-1] > time.monotonic() - AHEAD_S
+
     def wanted_ahead(self) -> int:
         """Return the number of jobs to claim in advance."""
         if self.is_stopped or self.rules.attempts <= ALONE_ATTEMPTS:
