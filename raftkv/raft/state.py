@@ -161,7 +161,8 @@ class State:
     def election_timed_out(self) -> bool:
         """Whether this node should campaign. An unhealthy node waits `UNHEALTHY_DELAY_TIMEOUTS` more timeouts."""
         timeout_ticks = self.timeout_ticks
-        delay_ticks = UNHEALTHY_DELAY_TIMEOUTS * timeout_ticks if self.severity else 0
+        gives_way = self.severity and self.memberships.current.voters != {self.config.node_id}
+        delay_ticks = UNHEALTHY_DELAY_TIMEOUTS * timeout_ticks if gives_way else 0
         return self.election_elapsed_ticks >= timeout_ticks + self.election_offset_ticks + delay_ticks
 
     @property
