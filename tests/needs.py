@@ -14,6 +14,8 @@ from typing import NoReturn
 
 import pytest
 
+from tests import before_release
+
 PACKAGES = {
     "chromedriver": "Debian: chromium-driver",
     "chromium": "Debian: chromium",
@@ -83,6 +85,8 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_itemcollected(item: pytest.Function) -> None:
     if any(map(item.get_closest_marker, ("needs", "before_release"))) or "needs_etcd" in item.fixturenames:
         item.add_marker(pytest.mark.long)
+    if item.get_closest_marker("long") and item.nodeid.startswith(before_release.PATHS):
+        item.add_marker(pytest.mark.before_release)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

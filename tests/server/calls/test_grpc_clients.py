@@ -4,6 +4,7 @@ continue.
 
 from __future__ import annotations
 
+import os
 import subprocess
 
 import grpc
@@ -113,7 +114,7 @@ def test_the_node_ends_the_streams_of_a_killed_client(alone: Serving, api: Api) 
     clients = [
         subprocess.Popen(
             ["etcdctl", "--endpoints", alone.endpoint, *command],
-            env={"ETCDCTL_API": "3", "PATH": "/usr/bin:/bin"},
+            env={"ETCDCTL_API": "3", "PATH": os.environ["PATH"]},
             stdout=subprocess.DEVNULL,
         )
         for command in commands

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import uuid
@@ -322,7 +323,7 @@ def test_etcdctl_watch_works_with_raftkv(node: Api, etcd: Api) -> None:
         put(both, api, b"b", b"2")
         api.kv(both.delete(b"a"))
         command = ["etcdctl", "--endpoints", api.endpoint, "watch", both.prefix.decode(), "--prefix", "--prev-kv"]
-        environment = {"ETCDCTL_API": "3", "PATH": "/usr/bin:/bin"}
+        environment = {"ETCDCTL_API": "3", "PATH": os.environ["PATH"]}
         with subprocess.Popen(
             [*command, "--rev", str(first)], stdout=subprocess.PIPE, env=environment, text=True
         ) as process:
