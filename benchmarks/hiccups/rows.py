@@ -155,7 +155,7 @@ def _cut(deployment: Deployment, member: Member, *, from_clients: bool = False) 
             print(f"neighbour replace {address} dev eth0 lladdr {_NOBODY} nud permanent", file=ip.stdin, flush=True)
         yield
         for ip, address in links:
-            print(f"neighbour flush to {address} dev eth0 nud permanent", file=ip.stdin, flush=True)
+            print(f"neighbour replace {address} dev eth0 nud none", file=ip.stdin, flush=True)
     if any(ip.returncode for ip, _ in links):
         raise RuntimeError(f"the links of {member.name} could not be cut and restored")
 

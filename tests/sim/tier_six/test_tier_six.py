@@ -10,7 +10,7 @@ from tests.sim.tier_six.run import Run
 pytestmark = pytest.mark.long
 
 # A seed shows a planted bug only if it passes without the bug.
-SEEDS = sorted({*range(10), *(known.seed for known in BUGS if known.tier == 6)})
+SEEDS = sorted({*range(10), 129, 319, *(known.seed for known in BUGS if known.tier == 6)})
 
 
 @pytest.mark.parametrize("seed", SEEDS)
