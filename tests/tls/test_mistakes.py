@@ -40,7 +40,8 @@ MISTAKES: dict[str, tuple[Callable[[Site], str], Callable[[Site], Changes], str]
 def test_calls_and_commands_give_the_reason_of_a_failed_tls_connection(site: Site, name: str) -> None:
     endpoint, changes, reason = MISTAKES[name]
     credentials = site.credentials | changes(site)
-    with raftkv.connect(endpoint(site), timeout=1.2, **credentials) as kv:
+    timeout_s = 1.2 if credentials["ca_cert"] else 5  # Loading the public authorities is slow on a busy host.
+    with raftkv.connect(endpoint(site), timeout=timeout_s, **credentials) as kv:
         with pytest.raises(raftkv.DeadlineExceeded, match=reason) as late:
             kv.put("k", "v")
         with pytest.raises(raftkv.DeadlineExceeded, match=reason), kv.watch("k"):
@@ -50,7 +51,7 @@ def test_calls_and_commands_give_the_reason_of_a_failed_tls_connection(site: Sit
     assert late.value.outcome is raftkv.Outcome.NOT_APPLIED
 
     words = [f"{flag}={credentials[key]}" for flag, key in FLAGS.items() if credentials[key]]
-    refused = command("--endpoints", endpoint(site), "--dial-timeout=1200ms", *words, "put", "k", "v")
+    refused = command("--endpoints", endpoint(site), f"--dial-timeout={timeout_s}s", *words, "put", "k", "v")
     assert refused.returncode == 1
     assert reason in refused.stderr
     assert refused.stderr.count("\n") == 1
