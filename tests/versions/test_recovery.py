@@ -8,9 +8,9 @@ import raftkv
 from tests.support import free_port, wait_for
 from tests.versions.clusters import DEADLINE_S, assert_same_data, identities, start_with, wait_for_log
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, since
+from tests.versions.releases import RELEASES, Version, since
 
-pytestmark = [pytest.mark.long, since("d7366b5")]
+pytestmark = pytest.mark.long
 
 
 def put_at(endpoint: str) -> None:
@@ -18,6 +18,7 @@ def put_at(endpoint: str) -> None:
         kv.put("written at", endpoint)
 
 
+@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "d7366b5"], ids=str)
 def test_upgraded_members_stop_beside_a_forced_member_that_cannot_yield(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -38,6 +39,7 @@ def test_upgraded_members_stop_beside_a_forced_member_that_cannot_yield(
     put_at(cluster.endpoint("n3"))
 
 
+@since("d7366b5")
 def test_a_member_that_does_not_run_at_its_peer_url_still_works_after_the_upgrade(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
