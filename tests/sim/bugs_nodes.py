@@ -48,7 +48,7 @@ def promise_leaves_before_its_save(plant: Planter) -> None:
     plant(SaveQueue, "save", save)
 
 
-@bug(55, tier=2, seed=29)
+@bug(55, tier=2, seed=8)
 def failed_sync_is_ignored(plant: Planter) -> None:
     original = Wal._sync
 
@@ -141,7 +141,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(50, tier=2, seed=1)
+@bug(50, tier=2, seed=2)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
     plant(Session, "is_new", lambda self, sequence: True)
     plant(Session, "are_new", lambda self, sequences, **_options: True)
@@ -159,7 +159,7 @@ def snapshot_forgets_what_sessions_were_answered(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(45, seed=0, tier=2)
+@bug(45, seed=1, tier=2)
 def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     def prepare(self: StateMachine) -> Any:
         store = self._store
@@ -170,7 +170,7 @@ def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     plant(StateMachine, "prepare_snapshot", prepare)
 
 
-@bug(46, tier=2, seed=1209, is_rare=True)
+@bug(46, tier=2, seed=35, is_rare=True)
 def log_starts_anew_before_the_snapshot_is_the_state(plant: Planter) -> None:
     plant(SaveQueue, "hold", nothing)
     plant(SaveQueue, "is_holding", property(lambda self: False))
@@ -204,7 +204,7 @@ def confirmed_read_does_not_wait_for_its_entries(plant: Planter) -> None:
     plant(Reads, "take_ready", take_ready)
 
 
-@bug(52, tier=2)
+@bug(52, tier=2, seed=1)
 def answer_goes_to_whoever_waits_longest(plant: Planter) -> None:
     original = Proposals.resolve
 
