@@ -185,6 +185,9 @@ class Channel:
                 if not self.exchange(deadline):
                     self.close()
                     raise self._error or TimeoutError
+            if not self._carrier.may_ask:  # A stopping server can send GOAWAY together with its greeting.
+                self.close()
+                raise NotConnected("the server accepts no further call")
         except TimeoutError as error:
             if time.monotonic() < end:
                 _raise_if_interrupt(error)
@@ -202,7 +205,7 @@ class Channel:
         return self._is_open and self._carrier.may_ask
 
     def begin(self, path: str, *, metadata: Metadata = (), timeout_s: float | None = None) -> Call:
-        """Begin a call. Check `is_open` first."""
+        """Begin a call. Unless the channel is new, check `is_open` first."""
         fields = (("user-agent", "raftkv"), *metadata)
         headers = request_headers(self._target.authority, path, is_secure=self._target.is_secure, metadata=fields)
         headers += timeout_header(timeout_s)

@@ -6,7 +6,7 @@ import asyncio
 import socket
 import threading
 from collections.abc import Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -64,6 +64,17 @@ def unanswering() -> Iterator[tuple[str, int]]:
 def test_the_next_address_is_tried_while_the_first_does_not_answer(run: Any, unanswering: Any, listening: Any) -> None:
     with run(first_to_accept([(socket.AF_INET, unanswering), (socket.AF_INET, listening)])) as connected:
         assert connected.getpeername() == listening
+
+
+def test_a_server_that_goes_away_with_its_greeting_counts_as_not_connected() -> None:
+    settings, goaway = bytes.fromhex("000000 04 00 00000000"), bytes.fromhex("000008 07 00 00000000") + bytes(8)
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
+        connecting = pool.submit(Channel, f"127.0.0.1:{server.getsockname()[1]}", None, timeout_s=WAIT_S)
+        with server.accept()[0] as accepted:
+            accepted.sendall(settings + goaway)
+
+            with pytest.raises(NotConnected, match="accepts no further call"):
+                connecting.result()
 
 
 async def test_the_first_error_is_raised_if_all_addresses_refuse() -> None:
