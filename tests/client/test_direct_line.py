@@ -44,7 +44,7 @@ NewStore = Callable[..., Awaitable[FakeStore]]
 
 @pytest.fixture(autouse=True)
 def _early_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"CALLS_BEFORE": 0, "CALLS_AFTER_FAILURE": 0, "IDLE_S": 1e9}.items():
+    for name, value in {"CALLS_BEFORE": 0, "CALLS_AFTER_FAILURE": 0, "IDLE_S": 1e9, "LOOK_S": 0.1}.items():
         monkeypatch.setattr(direct_line, name, value)
 
 
@@ -129,6 +129,20 @@ async def test_an_unanswered_direct_write_has_an_unknown_outcome(store: FakeStor
     assert caught.value.outcome is Outcome.UNKNOWN
 
 
+async def test_a_slow_response_counts_although_the_call_was_repeated(store: FakeStore, client: raftkv.Client) -> None:
+    client.sender.runner.usable().idle_connection.silence.stall_s = 0.05
+    (first := store.gate).clear()
+    putting = asyncio.create_task(asyncio.to_thread(client.put, "k", "v"))
+    await eventually(lambda: bool(store.batches))
+    store.gate = asyncio.Event()
+    await eventually(lambda: len(store.batches) > 1)
+
+    first.set()
+    await putting
+
+    assert store.applied == [b"k"]
+
+
 async def test_closing_the_client_ends_a_direct_write(store: FakeStore, client: raftkv.Client) -> None:
     store.gate.clear()
     putting = asyncio.create_task(asyncio.to_thread(client.put, "k", "v"))
@@ -147,6 +161,16 @@ async def test_an_idle_line_is_closed_without_a_further_call(store: FakeStore, m
     monkeypatch.setattr(direct_line, "IDLE_S", 0)
 
     await eventually(lambda: len(store.open_streams) == 1)
+
+
+async def test_a_line_closes_with_the_engines_connection(store: FakeStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(direct_line, "LOOK_S", 1e6)
+    with raftkv.connect(store.address, timeout=WAIT_S) as kv:
+        await asyncio.to_thread(warm, kv)
+
+        await asyncio.to_thread(kv.sender.runner.run, lambda engine: engine.idle_connection.close())
+
+        await eventually(lambda: not store.open_streams)
 
 
 def is_interrupted(call: Callable[[], object], at: int, kind: type[BaseException], within: str) -> bool:

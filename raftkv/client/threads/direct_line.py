@@ -42,12 +42,14 @@ IDLE_S: Final = 5.0
 """After a longer pause, the connection is closed. It sends no pings, so a firewall might have dropped it."""
 OPEN_S: Final = 0.25
 """Time limit for each step of opening: the lookup, the connection, the stream, and the session."""
-LOOK_S: Final = 0.1
-"""Interval at which the event loop checks an open line. A stopping server waits for its clients to disconnect."""
+LOOK_S: Final = 2.0
+"""Interval at which the event loop checks whether an open line is idle."""
+LATE_STEP_S: Final = 0.01
+"""Interval at which a thread that waits for a late response checks whether the engine's attempt has ended."""
 REQUEST_BYTES_MAX: Final = 32 * 1024
 
-HandOver = Callable[[InFlightCall, Answer | None], Any]
-"""Passes a call to `Engine.take_over`, and waits for the response to its operation."""
+HandOver = Callable[[InFlightCall, Answer | None], Callable[[], Any]]
+"""Passes a call to `Engine.take_over`. Returns a function that waits for the response to its operation."""
 
 
 class DirectLine:
@@ -90,7 +92,7 @@ class DirectLine:
     def _end_turn(self, operation: Operation[Any], connection: Connection) -> None:
         if self._user.get(None) is operation:
             self._user.clear()
-        if connection.retired:
+        if connection.retired or not connection.is_ready:
             self.hang_up()
 
     @property
@@ -110,6 +112,7 @@ class DirectLine:
     def _look(self, channel: Channel, connection: Connection) -> None:
         """On the event loop, hang up as soon as the line is idle or the engine's connection has ended."""
         if channel is self._channel:
+            connection.call_at_end(self.hang_up)  # A stopping server waits for its clients to disconnect.
             if not connection.is_ready or time.monotonic() - self._used_at > IDLE_S:
                 self.hang_up()
             connection.loop.call_later(LOOK_S, self._look, channel, connection)
@@ -173,24 +176,47 @@ class DirectLine:
         if session is not None:
             session.number_all((operation,))
         answer = self._exchange(operation, connection)
-        if isinstance(answer, store_pb2.BatchResponse) and len(answers := answer.answers) == 1:
-            connection.cluster_version = answer.cluster_version
-            if (only := answers[0]).HasField(operation.kind.name):
-                operation.settle(None)
-                connection.silence.answered(self._used_at, time.monotonic())
-                if session is not None:
-                    session.used()
-                    connection.write_count += 1
-                return getattr(only, operation.kind.name)
-        else:
-            self.abort()
+        if (response := self._response_in(answer, operation, connection)) is not None:
+            operation.settle(None)
+            if session is not None:
+                session.used()
+                connection.write_count += 1
+            return response
+        if not isinstance(answer, store_pb2.BatchResponse):
+            self._beside = None  # No further call may use this stream.
         call = InFlightCall(connection, [operation], batched=True)
         call.started = self._used_at
         try:
-            return hand_over(call, answer)
+            wait = hand_over(call, answer)
+            if answer is None:
+                self._await_late(operation, connection)
+            if self._beside is None:
+                self.abort()
+            return wait()
         finally:
             if operation.session is not session or not operation.waiter.done():  # It has expired, or is still in use.
                 self._session = None
+
+    def _response_in(self, answer: Answer | None, operation: Operation[Any], connection: Connection) -> Any:
+        """Return the response to a successful operation, and otherwise None."""
+        if not isinstance(answer, store_pb2.BatchResponse) or len(answers := answer.answers) != 1:
+            return None
+        connection.cluster_version = answer.cluster_version
+        if not (only := answers[0]).HasField(operation.kind.name):
+            return None
+        connection.silence.answered(self._used_at, time.monotonic())
+        return getattr(only, operation.kind.name)
+
+    def _await_late(self, operation: Operation[Any], connection: Connection) -> None:
+        """Keep reading while the engine repeats an operation. A store that is merely slow answers this attempt first."""
+        channel, stream = self._channel, self._stream
+        assert channel is not None and stream is not None, "the line is not open"  # noqa: PT018
+        while not stream.is_readable:
+            if operation.waiter.done() or (now := time.monotonic()) >= operation.deadline:
+                return
+            channel.exchange(now + LATE_STEP_S)
+        if (response := self._response_in(_read(stream, connection), operation, connection)) is not None:
+            _call_soon(connection, operation.settle, response)
 
     def _exchange(self, operation: Operation[Any], connection: Connection) -> Answer | None:
         """Return None if the server is silent for too long, or if the engine has left it."""
@@ -205,19 +231,22 @@ class DirectLine:
                 leave_at = connection.silence.leave_at(sent_at=sent_at, deadline=deadline, heard_at=now, size=size)
             has_heard = channel.exchange(min(deadline, leave_at, now + SIGNALS_S))
             if stream.is_readable:
-                break
+                return _read(stream, connection)
             now = time.monotonic()
             is_left = connection.retired or not connection.is_ready
             if now >= deadline or (not has_heard and (is_left or now >= leave_at)):
                 return None
-        try:
-            if (raw := stream.read()) is None:
-                return failure_of_stream(End(Code.OK, ""), is_taken=True)
-            return answer_in(store_pb2.NumberedResponse.FromString(raw), connection.address)
-        except CallEnded as ended:
-            return failure_of_stream(ended.end, is_taken=True)
-        except DecodeError as error:
-            return unreadable(connection.address, error)
+
+
+def _read(stream: Call, connection: Connection) -> Answer:
+    try:
+        if (raw := stream.read()) is None:
+            return failure_of_stream(End(Code.OK, ""), is_taken=True)
+        return answer_in(store_pb2.NumberedResponse.FromString(raw), connection.address)
+    except CallEnded as ended:
+        return failure_of_stream(ended.end, is_taken=True)
+    except DecodeError as error:
+        return unreadable(connection.address, error)
 
 
 def _call_soon(connection: Connection, function: Callable[..., object], *arguments: object) -> None:

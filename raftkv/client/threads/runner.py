@@ -25,6 +25,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import CancelledError
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from raftkv.client.coordination.loop_tasks import LoopTask
@@ -123,7 +124,7 @@ class Runner:
             response = self._answer(operation, *self._submit(operation))
         return operation.convert(response)
 
-    def _hand_over(self, call: InFlightCall, answer: Answer | None) -> Any:
+    def _hand_over(self, call: InFlightCall, answer: Answer | None) -> Callable[[], Any]:
         (operation,) = call.operations
         assert isinstance(operation.waiter, ThreadWaiter), "a thread has made the call"
         with self._lock:
@@ -132,7 +133,7 @@ class Runner:
             except Cancelled:
                 raise unanswered_error(operation) from None
             loop.call_soon_threadsafe(engine.take_over, call, answer)
-        return self._answer(operation, operation.waiter, engine)
+        return partial(self._answer, operation, operation.waiter, engine)
 
     def begin(self, operation: Operation[T], timeout: float) -> Callable[[], T]:
         """Send an operation. Returns a function that blocks the calling thread until the operation's result arrives."""

@@ -197,6 +197,8 @@ class Channel(asyncio.Protocol):
         self.trouble = "the connection broke"
         self.answered_at = 0.0
         self._has_failed = False
+        self.on_end: Callable[[], None] = lambda: None
+        """Called at least once when the server accepts no further calls."""
 
     @classmethod
     async def connect(cls, address: str, tls: ClientTls | None) -> Channel:
@@ -328,6 +330,8 @@ class Channel(asyncio.Protocol):
         if self._carrier.has_settings and not self._greeted.done():
             self._is_open = True
             self._greeted.set_result(None)
+        if self._carrier.is_going_away:
+            self.on_end()
 
     def pause_writing(self) -> None:
         self._carrier.pause()
@@ -341,6 +345,7 @@ class Channel(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         self._carrier.lost()
+        self.on_end()
         if not self._greeted.done():
             known = NotConnected(self.trouble) if self._has_failed else None
             self._greeted.set_exception(known or error or ConnectionResetError(HUNG_UP))
