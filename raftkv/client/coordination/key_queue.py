@@ -107,10 +107,13 @@ class KeyQueue:
         request = store_pb2.LockRequest(prefix=self.prefix, lease=place.lease, leaves=True)
         return Operation(LOCK, request.SerializeToString(), lambda done: done.create_revision == place.revision)
 
-    async def enter(self, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
-        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value."""
+    async def enter(self, lease: AsyncLease, value: bytes, *, spent_s: float = 0.0) -> tuple[QueueEntry, bytes]:
+        """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value.
+
+        `spent_s` is the part of the timeout that an earlier attempt has used.
+        """
         if lease.is_presumed or self._home.usable().has_compound_commands:
-            place, ttl = await lease.unanswered.send(lambda: self.entering(lease, value), self._timeout)
+            place, ttl = await lease.unanswered.send(lambda: self.entering(lease, value), self._timeout - spent_s)
             if lease.confirm(ttl):
                 lease.use(self._home.usable())
             if place is not None:

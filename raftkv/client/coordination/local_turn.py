@@ -85,6 +85,10 @@ class LocalTurn:
         """
         if self.holder is not caller and not (self.is_free and not self._waiting):
             await self._wait(caller)
+        return self.begin(caller, is_over)
+
+    def begin(self, caller: Caller, is_over: Callable[[], bool]) -> int:
+        """Like `take`, if no other caller can have the turn."""
         self._holder, self._is_over = weakref.ref(caller), is_over
         self.number += 1
         return self.number

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
-from collections.abc import Callable
-from typing import Final, Self
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, Self
 
 from raftkv.client.calls import Key
-from raftkv.client.coordination.key_queue import KeyQueue
-from raftkv.client.coordination.leasing import AsyncLease, checked_wait
+from raftkv.client.coordination.direct_hold import DirectHold
+from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
+from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, checked_wait
 from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_turn import Caller, this_task
-from raftkv.client.coordination.loop_tasks import EngineProvider
+from raftkv.client.coordination.loop_tasks import EngineProvider, attempt_s
+from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.coordination.queue_member import AsyncQueueMember, Block, StillTaken
 from raftkv.client.coordination.queue_member_sync import QueueMember
-from raftkv.client.threads.forwarding import described_by, forwarded
+from raftkv.client.threads.forwarding import described_by, finished, forwarded
 from raftkv.client.threads.runner import Runner
 from raftkv.errors import ConfigError, DeadlineExceeded, Outcome
 
@@ -51,7 +54,9 @@ class AsyncLock(AsyncQueueMember):
         """Wait for the lock; see `Lock.acquire`."""
         return await self.acquire_for(this_task(), blocking, timeout)
 
-    async def acquire_for(self, caller: Caller, blocking: bool | None, timeout: float | None) -> bool:
+    async def acquire_for(
+        self, caller: Caller, blocking: bool | None, timeout: float | None, spent_s: float = 0.0
+    ) -> bool:
         """Wait for the lock on behalf of the thread or task `caller`. See `Lock.acquire`."""
         if self.is_in_hands_of(caller):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
@@ -63,7 +68,7 @@ class AsyncLock(AsyncQueueMember):
                 raise DeadlineExceeded(what, outcome=Outcome.NOT_APPLIED)
             return is_ours
         try:
-            return await self._stand(b"", wait, what, caller=caller)
+            return await self._stand(b"", wait, what, caller=caller, spent_s=spent_s)
         except StillTaken:
             if blocking is None:
                 raise
@@ -100,7 +105,139 @@ def _checked(wait: float | None) -> float | None:
     return wait if wait == 0 else checked_wait(wait)
 
 
-class Lock(QueueMember[AsyncLock]):
+class _ThreadsLock(AsyncLock):
+    """The state of a blocking lock. Its threads use a `DirectHold`, until anything needs the event loop. The object then
+    moves there for good.
+    """
+
+    _home: Runner
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._is_on_loop = self._lends is not None
+        self._direct: dict[None, DirectHold] = {}
+        """Holds the current use. A thread fills it and then reads `_is_on_loop`. The event loop does the opposite."""
+        self._unfinished: DirectHold | None = None
+        """A use that has got the turn on the event loop before it was the owner."""
+        if not self._is_on_loop:
+            self._turn_number = self._turn.number + 1  # A `with` block keeps its number when it moves.
+
+    @property
+    def is_ours(self) -> bool:
+        direct = self._direct.get(None)
+        return ((direct is not None and direct.is_held) or self._is_ours) and not self.hold.is_over
+
+    def is_in_hands_of(self, caller: Caller) -> bool:
+        direct = self._direct.get(None)
+        return (direct is not None and direct.caller is caller and direct.is_held) or super().is_in_hands_of(caller)
+
+    # On the calling thread. False means that the call must continue on the event loop. --------------------------------
+
+    @property
+    def _can_go_directly(self) -> bool:
+        return self._home.can_wait and self._home.has_compound_commands and not self._is_on_loop
+
+    def acquire_directly(self, caller: Caller, wait: float | None, block: Block | None) -> bool:
+        runner = self._home
+        if wait == 0 or not self._can_go_directly:
+            return False
+        direct = DirectHold(runner, self._queue, self._make_lease(), caller, self._move_to_loop)
+        if self._direct.setdefault(None, direct) is not direct or self._is_on_loop:
+            return False
+        place = direct.enter(attempt_s(min(wait or self._timeout, self._timeout)))
+        if place is None or runner.is_closed or direct.lease.validity.is_over:
+            return False
+        self._hold = Ownership(runner, self._queue, place, direct.lease.validity, on_lost=self._was_lost)
+        if not direct.claim("take", by_thread=True):
+            return False
+        if block is not None:
+            self.enter_block(caller, has_turn=True, block=block)
+        return True
+
+    def release_directly(self, timeout: float, *, ends_block: bool = False, is_quiet: bool = False) -> bool:
+        """Like `release`, or with `ends_block` like `end`."""
+        direct, hold, blocks = self._direct.get(None), self._hold, list(self._blocks)
+        if direct is None or hold is None or direct.caller is not threading.current_thread():
+            return False
+        if len(blocks) != int(ends_block) or not (self._can_go_directly and direct.is_held) or hold.is_over:
+            return False
+        try:
+            if not direct.claim("release", by_thread=True):
+                return False
+            if ends_block:
+                self._blocks.remove(blocks[0])  # Only now: until the claim, `abandon` must find the block.
+                finished(self._report_end(direct.leave(hold, timeout), None, is_quiet=is_quiet))
+            else:
+                finished(direct.leave(hold, timeout))
+        finally:
+            direct.clean_up(hold)
+        self._direct.clear()
+        return True
+
+    # On the event loop. -----------------------------------------------------------------------------------------------
+
+    def _move_to_loop(self) -> None:
+        if self._is_on_loop:
+            return
+        self._is_on_loop = True
+        direct = self._direct.get(None)
+        if direct is None:
+            return
+        if direct.claim("take", by_thread=False):
+            if not direct.is_inherited:
+                self._turn.begin(direct.caller, self._is_turn_over)
+                self._unfinished = direct
+        elif direct.claim("release", by_thread=False):
+            self._turn.begin(direct.caller, self._is_turn_over)
+            self._is_ours = True  # First, so that no thread sees the lock as released.
+            self._lease = direct.start_lease()
+            if not direct.is_inherited:
+                self.hold.begin()
+        else:  # An interrupted block might still have this number, and must not end the next caller's turn.
+            self._turn.give_back(self._turn.begin(direct.caller, self._is_turn_over))
+
+    def _continue(self, caller: Caller) -> DirectHold | None:
+        """Move to the event loop. If `caller` has left a use unfinished, adopt its lease, and return it."""
+        self._move_to_loop()
+        direct = self._unfinished
+        if direct is None or direct.caller is not caller:
+            return None
+        self._lease = direct.adopt()
+        return direct
+
+    async def acquire_for(
+        self, caller: Caller, blocking: bool | None, timeout: float | None, spent_s: float = 0.0
+    ) -> bool:
+        direct = self._continue(caller)
+        return await super().acquire_for(caller, blocking, timeout, spent_s if direct is None else direct.spent_s)
+
+    def _enter(self, lease: AsyncLease, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
+        direct, self._unfinished = self._unfinished, None
+        if direct is not None and direct.lease is lease:
+            return direct.entered()
+        return super()._enter(lease, value)
+
+    async def settled(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
+        self._move_to_loop()
+        await super().settled(standing, caller)
+        if self._continue(caller) is not None:
+            self._unfinished = None
+            await self._give_up()
+
+    async def abandon(self, block: Block) -> None:
+        self._move_to_loop()
+        await super().abandon(block)
+
+    async def release(self, *, timeout: float | None = None) -> None:
+        self._move_to_loop()
+        await super().release(timeout=timeout)
+
+    async def end(self, *, is_quiet: bool, caller: Caller | None = None) -> None:
+        self._move_to_loop()
+        await super().end(is_quiet=is_quiet, caller=caller)
+
+
+class Lock(QueueMember[_ThreadsLock]):
     """A lock. Create it with `Client.lock`."""
 
     def __init__(
@@ -117,7 +254,7 @@ class Lock(QueueMember[AsyncLock]):
     ) -> None:
         lends = None if lease is None else lease.inner
         told = in_a_thread(on_lost, self)
-        inner = AsyncLock(runner, name, ttl, timeout=timeout, wait=wait, lease=lends, on_lost=told, queue=queue)
+        inner = _ThreadsLock(runner, name, ttl, timeout=timeout, wait=wait, lease=lends, on_lost=told, queue=queue)
         super().__init__(runner, inner)
 
     is_held: Final[bool] = forwarded(AsyncLock.is_held)
@@ -156,11 +293,19 @@ class Lock(QueueMember[AsyncLock]):
                 self._inner.enter_block(caller, has_turn=True, block=block)
             return is_held
 
-        return self._stand(acquire, self._inner.wait_s(blocking, timeout))
+        wait = self._inner.wait_s(blocking, timeout)
+        return self._stand(acquire, wait, lambda: self._inner.acquire_directly(caller, wait, block))
 
     @described_by(AsyncLock.release)
     def release(self, *, timeout: float | None = None) -> None:
-        self._runner.finish(lambda _: self._inner.release(timeout=timeout), self._inner.seconds(timeout))
+        seconds = self._inner.seconds(timeout)
+        if not self._inner.release_directly(seconds):
+            self._runner.finish(lambda _: self._inner.release(timeout=seconds), seconds)
+
+    def _end_block(self, caller: threading.Thread, *, is_quiet: bool) -> None:
+        seconds = min(RELEASE_S, self._inner.seconds(None))
+        if not self._inner.release_directly(seconds, ends_block=True, is_quiet=is_quiet):
+            super()._end_block(caller, is_quiet=is_quiet)
 
     def __enter__(self) -> Self:
         self._acquire(None, None, self._guarded_block())

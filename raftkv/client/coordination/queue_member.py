@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import math
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
@@ -221,8 +221,12 @@ class AsyncQueueMember:
                 self.require()
             except LeaseLost as error:
                 lost = error
+        await self._report_end(self._release(min(RELEASE_S, self._timeout)), lost, is_quiet=is_quiet)
+
+    async def _report_end(self, releasing: Awaitable[bool], lost: LeaseLost | None, *, is_quiet: bool) -> None:
+        """Wait for the release at the end of a block, and raise the errors that `end` lists."""
         try:
-            was_there = await self._release(min(RELEASE_S, self._timeout))
+            was_there = await releasing
         except RequestError as error:
             # If no server answers, and only this object uses the lease, the lease soon expires, and its key is deleted.
             # A lease that the caller has created continues, however, and the key remains until a server answers.
@@ -244,6 +248,7 @@ class AsyncQueueMember:
         *,
         caller: Caller,
         is_patient: bool = True,
+        spent_s: float = 0.0,
     ) -> bool:
         """Enter the queue, and wait for the first place.
 
@@ -253,6 +258,7 @@ class AsyncQueueMember:
             otherwise: error text if `wait` runs out.
             caller: the thread or task that wants to be the owner.
             is_patient: if False, return False at once when another member is first.
+            spent_s: the part of `wait` that an earlier attempt has used.
         """
         other = self._turn.member()
         if other is not None and other is not self and other.is_in_hands_of(caller):
@@ -263,7 +269,7 @@ class AsyncQueueMember:
             return False
         engine = self._home.usable()
         number = 0
-        limit = asyncio.timeout(wait)
+        limit = asyncio.timeout(None if wait is None else wait - spent_s)
         try:
             async with limit:
                 number = await self._turn.take(caller, self._is_turn_over)
@@ -304,7 +310,7 @@ class AsyncQueueMember:
         first: QueueEntry | None = None
         has_entered = False
         while first is None:  # Enter the queue again if another client has deleted the key.
-            self._entering = asyncio.ensure_future(self._queue.enter(lease, value))
+            self._entering = asyncio.ensure_future(self._enter(lease, value))
             self._entering.add_done_callback(take_error)
             try:
                 entered = asyncio.shield(self._entering)
@@ -326,6 +332,9 @@ class AsyncQueueMember:
         self._hold.begin()
         self._is_ours = True
         return True
+
+    def _enter(self, lease: AsyncLease, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
+        return self._queue.enter(lease, value)
 
     def _is_turn_over(self) -> bool:
         return self._hold is None or self._hold.is_over

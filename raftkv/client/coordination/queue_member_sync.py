@@ -49,9 +49,14 @@ class QueueMember(Generic[Inner]):
     def require(self) -> None:
         self._inner.require()
 
-    def _stand(self, standing: Callable[[float | None], Coroutine[Any, Any, T]], wait: float | None) -> T:
-        """Run a coroutine that waits in the queue for `wait` seconds. An interrupted thread leaves the queue before it
-        raises.
+    def _stand(
+        self,
+        standing: Callable[[float | None], Coroutine[Any, Any, T]],
+        wait: float | None,
+        directly: Callable[[], T] | None = None,
+    ) -> T:
+        """Run a coroutine that waits in the queue for `wait` seconds, unless `directly` succeeds on this thread. An
+        interrupted thread leaves the queue before it raises.
         """
         tasks: list[asyncio.Task[Any] | None] = [None]
         caller, left_s = threading.current_thread(), countdown(wait)
@@ -61,6 +66,8 @@ class QueueMember(Generic[Inner]):
             return await standing(left_s())
 
         try:
+            if directly is not None and (result := directly()):
+                return result
             return self._runner.run_anew(stand, self._inner.seconds(None) if wait == 0 else wait)
         except BaseException as error:  # Signal handlers can raise any exception.
             if isinstance(error, LoopBlocked) or not isinstance(error, RequestError):
@@ -76,7 +83,9 @@ class QueueMember(Generic[Inner]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        caller, is_quiet = threading.current_thread(), error is not None
+        self._end_block(threading.current_thread(), is_quiet=error is not None)
+
+    def _end_block(self, caller: threading.Thread, *, is_quiet: bool) -> None:
         self._runner.finish_quietly(
             lambda _: self._inner.end(is_quiet=is_quiet, caller=caller), self._inner.seconds(None)
         )

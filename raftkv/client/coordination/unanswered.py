@@ -47,7 +47,11 @@ class UnansweredWrites:
             attempts.pop()
             return result
         finally:
-            self._writes.update(write for write in attempts if write.session is not None)
+            self.add(*attempts)
+
+    def add(self, *attempts: Operation[Any]) -> None:
+        """Record attempts that have ended without a response."""
+        self._writes.update(write for write in attempts if write.session is not None)
 
     async def settle(self, timeout: float) -> float:
         """Wait until none of the writes can take effect any more. Returns the rest of `timeout`.

@@ -46,6 +46,8 @@ T = TypeVar("T")
 
 PARK_S: Final = 1.0
 """Maximum time for which a fork waits for calls in flight. The outcome of slower calls is unknown."""
+DEFER_S: Final = 0.25
+"""Delay of a deferred task. The shortest lease needs its first renewal after a third of a second."""
 _CANNOT_WAIT: Final = (
     "the client cannot be called on its own thread or while it stops, for example by a finalizer; use another thread"
 )
@@ -78,6 +80,10 @@ class Runner:
         self._cannot_begin = False  # Whether the last attempt to start an event loop has failed.
         self._users: set[LoopTask] = set()
         """Tasks that restart on the new event loop after a fork, such as the renewals of leases."""
+        self._deferred: dict[LoopTask, float] = {}
+        """The tasks among them that have not started yet, with the times at which they are due."""
+        self._looks_on: Engine | None = None
+        """The engine on whose event loop a call of `_start_due` is scheduled."""
         self._endings: deque[LoopCall[object]] = deque()
         """Calls of `finish` for which no thread waits. After a fork, the next event loop begins them."""
         self._newest: threading.Thread | None = None
@@ -280,9 +286,35 @@ class Runner:
         if not is_parked:  # Otherwise, the engine after the fork starts the task.
             user.use(self.usable())
 
+    def defer(self, user: LoopTask) -> None:
+        """Like `add`, but on any thread, and the task starts after `DEFER_S`. Successive calls share one timer."""
+        with self._lock:
+            loop, engine = self._running(), self.usable()
+            self._users.add(user)
+            self._deferred[user] = time.monotonic() + DEFER_S
+            if self._looks_on is not engine:
+                loop.call_soon_threadsafe(self._look_soon, engine)
+
+    def _look_soon(self, engine: Engine, delay_s: float = 0.0) -> None:
+        if self._looks_on is not engine:
+            self._looks_on = engine
+            asyncio.get_running_loop().call_later(delay_s, self._start_due, engine)
+
+    def _start_due(self, engine: Engine) -> None:
+        self._looks_on = None  # First, so that a task that is deferred meanwhile wakes the loop again.
+        if engine.is_closed:
+            return
+        for user, due_at in self._deferred.copy().items():
+            if (left_s := due_at - time.monotonic()) > 0:
+                self._look_soon(engine, left_s)
+                return
+            if self._deferred.pop(user, None) is not None:
+                user.use(engine)
+
     def discard(self, user: LoopTask) -> None:
         """Remove a task, so that it does not restart after a fork."""
         self._users.discard(user)
+        self._deferred.pop(user, None)
 
     @property
     def has_compound_commands(self) -> bool:
@@ -348,6 +380,7 @@ class Runner:
             self._line = DirectLine(self._access)
             self._inbox, self._told, self._drain_s = deque(), False, 0.0
             self._endings, self._newest, self._parked_by = deque(), None, None
+            self._deferred = {}
             self._users = {user for user in list(self._users) if user.leave_to_parent()}
             self._process, self._locks = process, {process: self._locks[process]}
             if self._users and not self._closed:

@@ -107,11 +107,11 @@ def test_a_logging_handler_can_store_the_clients_own_records(kv, name, monkeypat
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-@pytest.mark.parametrize("kind", BLOCKS)
-def test_an_interrupt_at_any_point_ends_a_block_whose_object_the_program_keeps(kv, name, kind):
+@pytest.mark.parametrize(("kind", "is_reused"), [*((kind, kind == "semaphore") for kind in BLOCKS), ("lock", True)])
+def test_an_interrupt_at_any_point_ends_a_block_whose_object_the_program_keeps(kv, name, kind, is_reused):
     block = BLOCKS[kind](kv, name)
     for at in itertools.count():
-        block = block if kind in ("lock", "semaphore") else BLOCKS[kind](kv, name)
+        block = block if is_reused else BLOCKS[kind](kv, name)
         if not is_interrupted(partial(pass_through, block), at, KeyboardInterrupt, "raftkv.client."):
             break
         wait_for(lambda: not kv.count(prefix=name), f"a key is left after step {at}", timeout_s=WAIT_S)
