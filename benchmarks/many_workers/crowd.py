@@ -58,7 +58,7 @@ class Crowd:
         barrier = self._manager.Barrier(len(shares) + 1, timeout=WAIT_S + self._seconds)
         futures = [self._pool.submit(_process, work, share, barrier) for share in shares]
         barrier.wait()
-        drive(min(self._seconds, WARM_S) * max(1, workers / 64))
+        drive(min(self._seconds, WARM_S) * max(1, workers / 32))  # Each worker warms up with as many jobs.
         barrier.wait()
         begin, cpu_s = time.monotonic(), -sum(map(cpu_seconds, servers))
         drive(self._seconds)

@@ -28,7 +28,7 @@ def cluster():
 def endpoints(cluster, monkeypatch, caplog):
     """The leader is the last. Searches are frequent, and tolerate a busy host."""
     caplog.set_level(logging.INFO, "raftkv.client")
-    for name, value in {"WRITES_BEFORE": 2, "PAUSE_S": 0.01, "NEAR_S": 0.02}.items():
+    for name, value in {"WRITES_BEFORE": 2, "PAUSE_S": 0.01, "NEAR_S": 0.02, "BUSY_S": WAIT_S}.items():
         monkeypatch.setattr(leader_search, name, value)
     monkeypatch.setattr(engine, "MOVE_S", WAIT_S)
     monkeypatch.setattr("raftkv.client.transport.pool.STAGGER_S", WAIT_S)
@@ -72,8 +72,10 @@ async def test_a_client_that_is_never_idle_moves_and_applies_each_write_once(end
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("reason", ["argument", "only reads", "leader is not listed"])
-def test_a_client_stays_at_a_follower(endpoints, reason):
+@pytest.mark.parametrize("reason", ["argument", "only reads", "leader is not listed", "busy"])
+def test_a_client_stays_at_a_follower(endpoints, reason, monkeypatch):
+    if reason == "busy":
+        monkeypatch.setattr(leader_search, "BUSY_S", 0)
     listed = endpoints[:2] if reason == "leader is not listed" else endpoints
     with raftkv.connect(listed, prefer_leader=reason != "argument", **PATIENT) as kv:
         for _ in range(60):

@@ -47,6 +47,15 @@ def test_a_slow_response_extends_the_wait_for_a_while_up_to_half_of_the_timeout(
     assert wait_s(silence, 4) == 0.5
 
 
+def test_responses_just_within_the_wait_extend_it_also_at_the_leader():
+    silence = Silence(0.5, 3)
+    silence.moved_to_leader()
+
+    silence.answered(1, 1.25)
+
+    assert wait_s(silence, 2) == 0.5
+
+
 def test_short_timeouts_reconnect_less_often_once_all_endpoints_were_silent():
     silence, waits = Silence(0.5, 2), []
     for now in range(1, 6):

@@ -29,6 +29,10 @@ A leader that is distant, unreliable or often replaced is therefore tried less a
 """
 STEP_S: Final = 1.0
 """Time limit for each connection and request."""
+BUSY_S: Final = 0.05
+"""If the current member's status takes longer, the search is put off. Under such load, it would measure queues instead of
+distances, and the searches of many clients would add to them.
+"""
 SAMPLES: Final = 8
 NEAR_RATIO: Final = 1.1
 NEAR_S: Final = 0.0005
@@ -56,7 +60,10 @@ class LeaderSearch:
         others: list[Connection] = []
         try:
             with suppress(CallFailed, TimeoutError):
+                began = time.monotonic()
                 status = await current.call_unary(STATUS, b"", STEP_S)
+                if time.monotonic() - began > BUSY_S:
+                    return
                 if status.leader in (0, status.header.member_id):
                     self._pause_s = max(self._pause_s / 2, PAUSE_S)
                     return

@@ -70,7 +70,7 @@ class Silence:
         """Record a response for which a caller was still waiting."""
         self._waited_s, self._counted_at, self._left_count = 0.0, now, 0
         self._slow_s = self._slow_s * SLOW_DECAY if now < self._slow_until else 0.0
-        if now - sent_at > max(self._slow_s, self.stall_s):
+        if now - sent_at > self._slow_s:
             self._slow_s, self._slow_until = now - sent_at, now + SLOW_MEMORY_S
 
     def timed_out(self, sent_at: float, ended_at: float) -> None:

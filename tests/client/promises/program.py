@@ -148,7 +148,7 @@ def run(pipe, *arguments):
     program = Program(*arguments)
     gc.set_threshold(program.random.choice([0, 50, 700]))
     if search := sys.modules.get("raftkv.client.transport.leader_search"):  # Older releases have none.
-        search.WRITES_BEFORE, search.PAUSE_S, search.SAMPLES, search.NEAR_S = 2, 0.2, 1, 1.0
+        search.WRITES_BEFORE, search.PAUSE_S, search.SAMPLES, search.NEAR_S, search.BUSY_S = 2, 0.2, 1, 1.0, 1.0
     faulthandler.register(signal.SIGUSR1)
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")
     sys.unraisablehook = threading.excepthook = lambda event: program.record(event.exc_value)
