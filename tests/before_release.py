@@ -24,3 +24,34 @@ PATHS = (
     "tests/test_interpreters.py",
     "tests/year/",
 )
+
+SAMPLED = (
+    "tests/adapters/test_example.py",
+    "tests/adapters/test_full_store.py",
+    "tests/history/",
+    "tests/lab/drill/",
+    "tests/server/calls/test_bursts.py",
+    "tests/server/startup/",
+    "tests/sim/tier_",
+    "tests/storage_faults/",
+    "tests/tls/",
+    "tests/versions/test_adapters.py",
+    "tests/versions/test_member.py",
+    "tests/versions/test_rare_ways.py",
+    "tests/versions/test_rebuilding.py",
+    "tests/versions/test_recovery.py",
+    "tests/versions/test_scheduling.py",
+    "tests/versions/test_spares.py",
+    "tests/versions/test_tie_breaker.py",
+)
+"""CI runs each long test of these paths, but only with some of its seeds or parameters."""
+SAMPLE_EVERY = 4
+
+
+def outside_sample(names):
+    """Return the IDs of the cases that CI leaves out. It keeps the last one of each test, such as the newest release."""
+    cases = {}
+    for name in names:
+        if name.startswith(SAMPLED):
+            cases.setdefault(name.partition("[")[0], []).append(name)
+    return {name for same in cases.values() for place, name in enumerate(reversed(same)) if place % SAMPLE_EVERY}

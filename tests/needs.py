@@ -89,6 +89,14 @@ def pytest_itemcollected(item: pytest.Function) -> None:
         item.add_marker(pytest.mark.before_release)
 
 
+@pytest.hookimpl(tryfirst=True)  # Before `-m` selects.
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    long = (item for item in items if item.get_closest_marker("long"))
+    in_ci = {item.nodeid: item for item in long if not item.get_closest_marker("before_release")}
+    for name in before_release.outside_sample(in_ci):
+        in_ci[name].add_marker(pytest.mark.before_release)
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     global _short_test
     _short_test = None if item.get_closest_marker("long") else item.name
