@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, Final, SupportsIndex, TypeVar
 
@@ -116,11 +117,13 @@ class _Transaction:
     Attributes:
         known: keys with their values, which were read after the last conflict.
         known_revision: revision at which these keys were read; 0 if there are none.
+        is_over: set before `end`, because a signal can interrupt a call, but not an assignment.
     """
 
     def __init__(self, sender: Sender, seconds: float) -> None:
         self.known: dict[bytes, KeyValue | None] = {}
         self.known_revision = 0
+        self.is_over = False
         self._sender = sender
         self._end = time.monotonic() + seconds
         self._turn = 0
@@ -210,10 +213,11 @@ class _Transaction:
 
     async def _take_turn(self) -> None:
         turn, caller, left_s = self._sender.contention.turn, self._sender.caller(), self.left_s
+        alive = weakref.ref(self)
 
         async def take(_: object) -> int:
             async with asyncio.timeout(left_s):
-                return await turn.take(caller, lambda: True)
+                return await turn.take(caller, lambda: (transaction := alive()) is None or transaction.is_over)
 
         try:
             self._turn = await self._sender.run(take, self.left_s, is_repeatable=True)
@@ -250,6 +254,7 @@ async def transact(
                 transaction.forget()
             await transaction.prepare_again()
     finally:
+        transaction.is_over = True
         await transaction.end()
 
 
@@ -312,6 +317,7 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: fl
             transaction.conflicted(keys, done)
             await transaction.prepare_again()
     finally:
+        transaction.is_over = True
         await transaction.end()
 
 

@@ -132,11 +132,19 @@ def _is_alive(caller: Caller | None) -> bool:
     return caller.is_alive() if isinstance(caller, threading.Thread) else not caller.done()
 
 
+class _TransactionTurn(LocalTurn):
+    """Ends with its transaction, even if a signal has kept the caller from giving it back."""
+
+    @property
+    def is_free(self) -> bool:
+        return self._is_over() or not _is_alive(self.holder)
+
+
 class Contention:
     """Keys on which this client's transactions have recently conflicted. Transactions on these keys take turns."""
 
     def __init__(self) -> None:
-        self.turn = LocalTurn()
+        self.turn = _TransactionTurn()
         self._conflicts: dict[bytes, float] = {}
 
     def note(self, keys: list[bytes]) -> None:
