@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -119,3 +120,11 @@ async def new_store(patient_single_endpoint: None) -> AsyncIterator[Callable[...
 async def store(new_store: Callable[..., Awaitable[FakeStore]]) -> FakeStore:
     """A fake store that supports batches."""
     return await new_store()
+
+
+@pytest.fixture
+def collected():
+    """Tracebacks of interrupts keep coroutines that never began. Their warnings must not fail a later test."""
+    gc.collect()  # A finalizer of an earlier test's client would swallow an interrupt.
+    yield
+    gc.collect()

@@ -102,6 +102,7 @@ def test_threads_exclude_each_other_whenever_their_lock_moves_to_the_event_loop(
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("collected")
 @pytest.mark.parametrize("step", ["acquire", "release"])
 def test_a_lock_is_free_after_an_interrupt_at_any_point(
     kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch, step: str

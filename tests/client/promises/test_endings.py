@@ -107,6 +107,7 @@ def test_a_logging_handler_can_store_the_clients_own_records(kv, name, monkeypat
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("collected")
 @pytest.mark.parametrize(("kind", "is_reused"), [*((kind, kind == "semaphore") for kind in BLOCKS), ("lock", True)])
 def test_an_interrupt_at_any_point_ends_a_block_whose_object_the_program_keeps(kv, name, kind, is_reused):
     block = BLOCKS[kind](kv, name)
@@ -116,6 +117,22 @@ def test_an_interrupt_at_any_point_ends_a_block_whose_object_the_program_keeps(k
             break
         wait_for(lambda: not kv.count(prefix=name), f"a key is left after step {at}", timeout_s=WAIT_S)
     assert at > 20
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("collected")
+def test_an_interrupted_transaction_does_not_block_those_of_other_threads(kv, name):
+    def contended():
+        kv.sender.contention.note([name.encode()])
+        kv.transact(lambda attempt: attempt.get(name))
+
+    with ThreadPoolExecutor(1) as pool:
+        for at in itertools.count():
+            if not is_interrupted(contended, at, KeyboardInterrupt, "raftkv.client.transacting"):
+                break
+            pool.submit(contended).result()
+    assert at > 10
 
 
 @pytest.mark.long
