@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+import weakref
 from bisect import bisect_left
 from collections import deque
 from dataclasses import replace
@@ -40,8 +41,6 @@ TICK_S: Final = 0.1
 class Worker:
     """The lease and the claims of one queue object. Its jobs return to the queue if it is garbage-collected."""
 
-    _granting: asyncio.Future[AsyncLease] | None = None  # `__del__` also runs after an interrupted `__init__`.
-
     def __init__(self, sender: Sender, rules: AttemptRules, ttl: int) -> None:
         self.rules = rules
         self.ready: deque[Claim] = deque()
@@ -55,10 +54,7 @@ class Worker:
         self._home = sender.home
         self._timeout = sender.timeout
         self._ttl = ttl
-
-    def __del__(self) -> None:
-        if (lease := self._granted()) is not None:
-            lease.let_expire()
+        self._granting: asyncio.Future[AsyncLease] | None = None
 
     def begin_next(self, ticket: Ticket) -> Claim | None:
         """Begin a job that is already claimed, if there is one. Thread-safe."""
@@ -103,10 +99,15 @@ class Worker:
 
     async def renew_lease(self) -> None:
         """Request a new lease."""
+        home, ttl, timeout, worker = self._home, self._ttl, self._timeout, weakref.ref(self)
+
+        def new_lease() -> AsyncLease:
+            lease = AsyncLease(home, ttl, timeout=timeout, goes_with_client=True)
+            lease.only_user = worker
+            return lease
+
         if self._granting is None or self._granting.done():
-            home, ttl, timeout = self._home, self._ttl, self._timeout
-            granting = retried_while_busy(lambda: AsyncLease(home, ttl, timeout=timeout, goes_with_client=True))
-            self._granting = asyncio.ensure_future(granting)
+            self._granting = asyncio.ensure_future(retried_while_busy(new_lease))
             self._granting.add_done_callback(take_error)
         await asyncio.shield(self._granting)
         if self._has_had_lease:

@@ -16,6 +16,7 @@ import pytest
 
 import raftkv
 import raftkv.testing
+from raftkv.client.coordination import leasing
 from raftkv.client.threads.forwarding import finished
 from tests.client.test_direct_line import is_interrupted
 from tests.support import WAIT_S, wait_for
@@ -147,6 +148,34 @@ def test_what_a_program_keeps_on_purpose_without_a_reference_is_renewed(kv, name
     wait_for(lambda: f"{name}-clock" not in kv)
 
     assert kv.count(prefix=f"{name}/") == 4
+
+
+@pytest.mark.long
+async def test_a_lease_that_is_granted_after_its_queue_was_dropped_expires(node, name, monkeypatch):
+    granted, may_return, grant = asyncio.Future(), asyncio.Event(), leasing.grant
+
+    async def slow_grant(home, lease_id, *arguments):
+        ttl = await grant(home, lease_id, *arguments)
+        granted.set_result(lease_id)
+        await may_return.wait()
+        return ttl
+
+    monkeypatch.setattr(leasing, "grant", slow_grant)
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv, asyncio.timeout(WAIT_S):
+        await kv.queue(name).put("")
+        getting = asyncio.create_task(kv.queue(name, ttl=2).get())
+        lease_id = await granted
+        getting.cancel()
+        await asyncio.wait([getting])
+        del getting
+        await kv.get(name)
+        gc.collect()
+
+        may_return.set()
+
+        while lease_id in await kv.leases():  # noqa: ASYNC110 - the store has no event for it
+            await asyncio.sleep(0.1)
+        assert (await kv.queue(name).counts())["waiting"] == 1
 
 
 def test_a_failed_inner_block_does_not_release_the_lock_of_the_outer_one(kv, name):
