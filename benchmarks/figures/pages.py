@@ -47,6 +47,7 @@ BLOCKS: Final = {
     "calls": Block(("calls",), tables.calls),
     "keys": Block(("keys",), tables.keys),
     "jobs": Block(("jobs",), tables.jobs),
+    "many-workers": Block(("many-workers",), tables.many_workers),
     "fires": Block(("fires",), tables.fires),
 }
 

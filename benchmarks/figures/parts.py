@@ -79,6 +79,9 @@ PARTS: Final = {
     ),
     "calls": Part(30, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
+    "many-workers": Part(
+        50, f"job_queue {each('--many', 'backlog idle lock semaphore')}", "--seconds=2", "--seconds=0.5"
+    ),
     "fires": Part(15, "disaster fires --with-backup --seconds=1 --count=1", "--rate=2000", "--rate=100"),
     "keys": Part(40, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }

@@ -241,6 +241,13 @@ def jobs(results: Json) -> Rows:
     yield "64 tasks in one process", rates["tasks"]
 
 
+def many_workers(results: Json) -> Rows:
+    yield "32 workers", "raftkv"
+    for title, value in results["many-workers"]["raftkv"].items():
+        if not title.startswith(("ms ", "turns/s")) or ", to " in title:
+            yield title.replace("ms of processor", "processor time").replace("ms until", "time until"), value
+
+
 def fires(results: Json) -> Rows:
     yield "", "raftkv"
     for name, title in (("lost_s", "seconds of writes lost"), ("announced_s", "seconds announced as uncertain")):

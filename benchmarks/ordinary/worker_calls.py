@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import gc
 import os
 import time
 from collections.abc import Callable
@@ -70,6 +71,7 @@ def prepare(work: Work) -> None:
     """Connect, write the keys, and make the call once."""
     _calls[:] = [prepared_call(work, f"{os.getpid()}/{thread}") for thread in range(THREADS[work.call])]
     _calls[0]()
+    gc.freeze()  # The first full collection after the fork would copy the heap, during a measurement.
 
 
 def repeat(until: float) -> tuple[list[float], float]:
