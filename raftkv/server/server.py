@@ -449,6 +449,7 @@ class Server:
             log_writer=parts.log_writer,
             machine=parts.machine,
             capacity=parts.capacity,
+            disk=parts.space,
             voters=parts.voters.watch,
             watches=self._services.watches,
             backups=self._services.backups,

@@ -10,6 +10,7 @@ from raftkv.config import ServerConfig
 from raftkv.net.listeners.exchange import Answer
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.node import Node
+from raftkv.node.health.watchdogs import DiskSpace
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.dispatch import Services
@@ -41,6 +42,7 @@ class Sources:
     log_writer: WalWriter
     machine: StateMachine
     capacity: Capacity
+    disk: DiskSpace
     voters: VoterWatch
     watches: WatchService
     backups: BackupService

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -41,7 +42,8 @@ class OwnCollector(Collector):
         yield _gauge("build_info", 1, version=__version__)
         yield _gauge("clock_timestamp_seconds", time.time())
         yield _gauge("serving", self._sources.node.serving.is_serving)
-        yield _gauge("disk_room_bytes", self._sources.capacity.own_disk_room_bytes)
+        free_bytes, limit_bytes = self._sources.disk.free_bytes, self._sources.config.watchdog_disk_free_bytes
+        yield _gauge("disk_room_bytes", math.inf if free_bytes is None else max(0, free_bytes - limit_bytes))
         yield _gauge("voters", len(raft.membership.voters))
         yield _gauge("learners", len(raft.membership.learners))
         if raft.role is RoleName.LEADER:  # Only the leader knows which members it reaches.

@@ -80,11 +80,6 @@ class Capacity:
         return self._profiles.reached(lambda one: one.room_bytes)
 
     @property
-    def own_disk_room_bytes(self) -> float:
-        """The free space on this member's disk above the watchdog's limit; infinity if it is unknown."""
-        return self._profiles.own().room_bytes - self._node.bytes_on_disk
-
-    @property
     def limit_bytes(self) -> float:
         """The size of the database above which new data is refused, because of the quota or the memory."""
         return min(self.quota_bytes, self._fitting_bytes(self.memory_bytes))
