@@ -25,8 +25,8 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import CancelledError
-from functools import partial
-from typing import Any, Final, TypeVar
+from functools import partial, wraps
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 from raftkv.client.coordination.loop_tasks import LoopTask
 from raftkv.client.limits import Limits
@@ -42,6 +42,7 @@ from raftkv.client.transport.engine import Engine, closed_error, unanswered_erro
 from raftkv.client.transport.operation_queue import InFlightCall
 from raftkv.errors import Cancelled, FailedPrecondition, Outcome
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 PARK_S: Final = 1.0
@@ -52,6 +53,22 @@ _CANNOT_WAIT: Final = (
     "the client cannot be called on its own thread or while it stops, for example by a finalizer; use another thread"
 )
 _FORKED: Final = "grpcio channels do not survive a fork; create new channels and a new client in the child process"
+
+
+def _locked(method: Callable[Concatenate[Runner, P], T]) -> Callable[Concatenate[Runner, P], T]:
+    """Hold the runner's lock during a method. In Python 3.14, a signal handler's exception can leave `with lock` held."""
+
+    def call(self: Runner, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        lock = self._lock
+        taken: list[bool] = []
+        try:
+            taken.extend(map(lock.acquire, [True]))  # One step of C code takes the lock, and records this.
+            return method(self, *args, **kwargs)
+        finally:
+            if taken:
+                lock.release()
+
+    return wraps(method)(call)
 
 
 class Runner:
@@ -130,15 +147,15 @@ class Runner:
             response = self._answer(operation, *self._submit(operation))
         return operation.convert(response)
 
+    @_locked
     def _hand_over(self, call: InFlightCall, answer: Answer | None) -> Callable[[], Any]:
         (operation,) = call.operations
         assert isinstance(operation.waiter, ThreadWaiter), "a thread has made the call"
-        with self._lock:
-            try:
-                loop, engine = self._running(), self.usable()
-            except Cancelled:
-                raise unanswered_error(operation) from None
-            loop.call_soon_threadsafe(engine.take_over, call, answer)
+        try:
+            loop, engine = self._running(), self.usable()
+        except Cancelled:
+            raise unanswered_error(operation) from None
+        loop.call_soon_threadsafe(engine.take_over, call, answer)
         return partial(self._answer, operation, operation.waiter, engine)
 
     def begin(self, operation: Operation[T], timeout: float) -> Callable[[], T]:
@@ -159,23 +176,23 @@ class Runner:
             operation.session = None  # The operation gets a new sequence number in the next session.
             waiter, engine = self._submit(operation)
 
+    @_locked
     def _submit(self, operation: Operation[Any]) -> tuple[ThreadWaiter, Engine | None]:
         """Pass an operation to the event loop. Returns its waiter, and the engine that sends it."""
         waiter = operation.waiter = ThreadWaiter()
-        with self._lock:
-            loop = self._running()
-            try:
-                self._inbox.append(operation)
-                if not self._told or self._is_telling:  # A signal handler can make a call between these lines.
-                    self._is_telling = self._told = True
-                    loop.call_soon_threadsafe(self._submit_all)
-                    self._is_telling = False
-            except BaseException:  # Signal handlers can raise any exception.
-                self._told = False  # The event loop might not have been notified.
-                with contextlib.suppress(ValueError):  # The event loop might already have removed the operation.
-                    self._inbox.remove(operation)
-                raise
-            return waiter, self._engine
+        loop = self._running()
+        try:
+            self._inbox.append(operation)
+            if not self._told or self._is_telling:  # A signal handler can make a call between these lines.
+                self._is_telling = self._told = True
+                loop.call_soon_threadsafe(self._submit_all)
+                self._is_telling = False
+        except BaseException:  # Signal handlers can raise any exception.
+            self._told = False  # The event loop might not have been notified.
+            with contextlib.suppress(ValueError):  # The event loop might already have removed the operation.
+                self._inbox.remove(operation)
+            raise
+        return waiter, self._engine
 
     def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
         """Run a coroutine on the event loop, and sleep until it has ended.
@@ -192,14 +209,18 @@ class Runner:
 
     def _call(self, call: LoopCall[T], timeout: float | None) -> T:
         deadline = time.monotonic() + (timeout if isinstance(timeout, int | float) else math.inf)
-        with self._lock:
-            loop = self._running()
-            loop.call_soon_threadsafe(call.begin, self.usable())
+        loop = self._start(call)
         try:
             result: T = result_of(call.waiter, loop, deadline)
         except CancelledError:  # The client was closed while the coroutine was not waiting for a response.
             raise Cancelled("the client was closed before this was done", outcome=Outcome.NOT_APPLIED) from None
         return result
+
+    @_locked
+    def _start(self, call: LoopCall[Any]) -> asyncio.AbstractEventLoop:
+        loop = self._running()
+        loop.call_soon_threadsafe(call.begin, self.usable())
+        return loop
 
     def finish(self, work: Callable[[Engine], Coroutine[Any, Any, object]], timeout: float = 0.0) -> bool:
         """Like `run`, for a coroutine that closes or releases something. Every `with` block ends through this method.
@@ -266,10 +287,12 @@ class Runner:
                 if not (may_repeat and self.goes_on_after(began_on)):
                     raise
 
+    @_locked
     def goes_on_after(self, began_on: Sequence[Engine | None]) -> bool:
-        """Whether a new engine can repeat a call that a fork has interrupted. Waits for the end of the fork."""
-        with self._lock:  # During a fork, callers wake up before the new engine exists.
-            return not (self._closed or self._cannot_begin) and self._engine not in began_on
+        """Whether a new engine can repeat a call that a fork has interrupted. Waits for the end of the fork, because
+        callers wake up before the new engine exists.
+        """
+        return not (self._closed or self._cannot_begin) and self._engine not in began_on
 
     def usable(self) -> Engine:
         """Return the current engine. Call this method on the event loop."""
@@ -286,14 +309,14 @@ class Runner:
         if not is_parked:  # Otherwise, the engine after the fork starts the task.
             user.use(self.usable())
 
+    @_locked
     def defer(self, user: LoopTask) -> None:
         """Like `add`, but on any thread, and the task starts after `DEFER_S`. Successive calls share one timer."""
-        with self._lock:
-            loop, engine = self._running(), self.usable()
-            self._users.add(user)
-            self._deferred[user] = time.monotonic() + DEFER_S
-            if self._looks_on is not engine:
-                loop.call_soon_threadsafe(self._look_soon, engine)
+        loop, engine = self._running(), self.usable()
+        self._users.add(user)
+        self._deferred[user] = time.monotonic() + DEFER_S
+        if self._looks_on is not engine:
+            loop.call_soon_threadsafe(self._look_soon, engine)
 
     def _look_soon(self, engine: Engine, delay_s: float = 0.0) -> None:
         if self._looks_on is not engine:
@@ -332,10 +355,13 @@ class Runner:
         else:
             self.forget()
 
+    @_locked
+    def _end_for_good(self) -> None:
+        self._closed = True
+        self._end()
+
     def _close(self) -> None:
-        with self._lock:
-            self._closed = True
-            self._end()
+        self._end_for_good()
         self._end_users()  # If the client had a thread, the tasks ended with this thread.
 
     def forget(self) -> None:

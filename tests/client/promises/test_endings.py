@@ -76,6 +76,18 @@ async def test_an_asyncio_block_can_be_finalized_on_another_thread(node, name, k
         assert await deletions.next(timeout=WAIT_S)
 
 
+def test_an_interrupt_at_any_point_of_a_call_does_not_block_other_threads(kv):
+    call = partial(kv.sender.runner.run, lambda _: asyncio.sleep(0))
+    for at in itertools.count():
+        if not is_interrupted(call, at, KeyboardInterrupt, "raftkv.client."):
+            break
+        other = threading.Thread(target=call, daemon=True)
+        other.start()
+        other.join(WAIT_S)
+        assert not other.is_alive(), f"it hangs after step {at}"
+    assert at > 10
+
+
 def test_a_call_on_the_clients_own_thread_raises(kv):
     (error,) = on_own_thread(kv, lambda: kv.get("k"))
 
