@@ -394,3 +394,13 @@ def request_error(code: int, message: str, *, outcome: Outcome | None = None) ->
     known = Code(code) if code in Code._value2member_map_ else Code.UNKNOWN
     cls = _CLASS_BY_MESSAGE.get(message) or _CLASS_BY_CODE.get(known, RequestError)
     return cls(message, outcome=outcome, code=known)
+
+
+def as_result(error: RequestError) -> RequestError:
+    """Remove the traceback and the context of a caught error that is passed on as a value.
+
+    Both refer to stack frames. If one of these holds the error, a reference cycle keeps all their requests and responses
+    until the next garbage collection, which an idle node may not run for hours.
+    """
+    error.__context__ = error.__cause__ = None
+    return error.with_traceback(None)

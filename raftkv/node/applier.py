@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from raftkv.errors import RequestError
+from raftkv.errors import RequestError, as_result
 from raftkv.node.early_acks import EarlyAcks
 from raftkv.node.events import (
     AnsweredEarly,
@@ -383,7 +383,7 @@ def _result_of(job: Callable[[StateMachine], Any], machine: StateMachine) -> Any
     try:
         return job(machine)
     except RequestError as error:
-        return error
+        return as_result(error)
 
 
 class Applier(ApplyQueue):

@@ -303,6 +303,7 @@ class Node:
             return await future
         finally:
             reply.cancel()
+            del future, reply  # They hold a raised error, whose traceback holds this frame.
 
     def run(self, job: Callable[[StateMachine], T], done: Callable[[T], None] = lambda _: None) -> None:
         """Run `job` on the apply thread, then `done(result)` on the event loop, in the order of the calls.

@@ -19,6 +19,7 @@ from raftkv.errors import (
     RequestError,
     Unavailable,
     Unimplemented,
+    as_result,
 )
 from raftkv.net.grpc_messages import (
     HEADERS,
@@ -362,11 +363,8 @@ class GrpcCall(Served):
         """Run an RPC method, and send its result if it is unary. Other methods send their responses themselves."""
         try:
             response = await serve(request, self)
-        except asyncio.CancelledError:
-            self._forget_task()
-            raise
         except RequestError as error:
-            self.fail(error)
+            self.fail(as_result(error))
         except Exception:
             self._fail_for_a_bug()
         else:
@@ -411,15 +409,8 @@ class GrpcCall(Served):
         self.fail(DeadlineExceeded(DEADLINE_EXCEEDED, outcome=Outcome.UNKNOWN))
         self._cancel()
 
-    def _forget_task(self) -> None:
-        """Drop the reference to the cancelled task. The call and the task would form a reference cycle, which would
-        keep the responses in memory.
-        """
-        self.task = None
-
     def _cancel(self) -> None:
         self._port.leave(self)
         if self._timer is not None:
             self._timer.cancel()
-        if self.task is not None:
-            self.task.cancel()
+        self.cancel_task()

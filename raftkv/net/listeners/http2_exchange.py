@@ -90,8 +90,7 @@ class Http2Exchange(Served):
         _wake(self._news)
 
     def lost(self) -> None:
-        if self.task is not None:
-            self.task.cancel()
+        self.cancel_task()
 
     def sent(self) -> None:
         _wake(self._room)

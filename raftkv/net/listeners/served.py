@@ -50,3 +50,13 @@ class Served(Stream):
     def cut_off(self) -> None:
         """End the stream immediately, because the node is shutting down."""
         raise NotImplementedError
+
+    def cancel_task(self) -> None:
+        """Cancel the task, and drop it when it has ended. The traceback of its CancelledError refers to this stream, and
+        that reference cycle would keep the response in memory.
+        """
+        if self.task is not None and self.task.cancel():
+            self.task.add_done_callback(self._forget_task)
+
+    def _forget_task(self, _task: object) -> None:
+        self.task = None

@@ -17,7 +17,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError, EncodeError
 
-from raftkv.errors import Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.errors import Outcome, RequestError, ResourceExhausted, Unavailable, as_result
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.window import Clock, Window
 from raftkv.state.machine import Postponed, StateMachine
@@ -181,7 +181,7 @@ def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
         try:
             results.append(read.job(machine))
         except RequestError as error:
-            results.append(error)
+            results.append(as_result(error))
         except Postponed:
             break
         except (DecodeError, EncodeError):

@@ -22,7 +22,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from raftkv.errors import Code, RequestError
+from raftkv.errors import Code, RequestError, as_result
 from raftkv.immutable import immutable
 from raftkv.net.listeners.call import Response
 from raftkv.net.listeners.rpc import MethodCounts, PendingCall, failed_to_answer
@@ -93,7 +93,7 @@ def in_tasks(
         try:
             answers = await carry_out(together.requests, Context(together.caller, together.hold_s))
         except RequestError as error:
-            answers = error
+            answers = as_result(error)
         except Exception:
             log.exception("%d calls failed", len(together.requests))
             answers = failed_to_answer()

@@ -24,6 +24,7 @@ from raftkv.errors import (
     Outcome,
     RequestError,
     Unavailable,
+    as_result,
 )
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
@@ -123,7 +124,7 @@ class StoreService:
                 if first_version := CLIENT_COMMANDS[command.WhichOneof("operation")].first_version:
                     self._prepare_compound(command, first_version)
             except RequestError as error:
-                answers[position] = error
+                answers[position] = as_result(error)
                 continue
             if command.HasField("range"):
                 (local_reads if command.range.serializable else reads).append(position)
@@ -181,7 +182,7 @@ class StoreService:
                 connection=context.address,
             )
         except RequestError as error:
-            answers = [error] * count
+            answers = [as_result(error)] * count
         return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
 
     async def _write(
@@ -207,7 +208,7 @@ class StoreService:
                 connection=context.address,
             )
         except RequestError as error:
-            results = [error] * len(positions)
+            results = [as_result(error)] * len(positions)
         for position, result in zip(positions, results, strict=True):
             answers[position] = result
 
@@ -234,7 +235,7 @@ class StoreService:
                     is_short = len(ranges) <= SHORT_GETS_MAX and not any(one.range_end for one in ranges)
                     readings = await read(job, timeout_s=turn.left_s, is_short=is_short)
                 except RequestError as error:
-                    readings = [error] * len(positions)
+                    readings = [as_result(error)] * len(positions)
                 for position, reading in zip(positions, readings, strict=False):
                     answers[position] = await self._finish(reading, turn)
                 positions = positions[len(readings) :]
@@ -248,7 +249,7 @@ class StoreService:
                 await reading.read_rest(self._node, turn)
             return reading.response
         except RequestError as error:
-            return error
+            return as_result(error)
 
 
 @cache
@@ -300,7 +301,7 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
             size += reading.size
             results.append(reading)
         except RequestError as error:
-            results.append(error)
+            results.append(as_result(error))
     return results
 
 

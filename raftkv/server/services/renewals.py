@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from raftkv.errors import RequestError
+from raftkv.errors import RequestError, as_result
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
 from raftkv.pb import rpc_pb2, store_pb2
@@ -88,7 +88,7 @@ class Renewals:
                     raw, len(commands), caller=caller, timeout_s=self._hold_s, is_urgent=True
                 )
         except RequestError as error:
-            return [error] * len(leases)
+            return [as_result(error)] * len(leases)
         return serialized(self._node, answers)
 
     @contextmanager

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftkv.errors import CorruptionError, RequestError
+from raftkv.errors import CorruptionError, RequestError, as_result
 from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
 from raftkv.state.lease import commands as lease_commands
@@ -104,5 +104,4 @@ def apply_command(
             case unknown:
                 raise CorruptionError(f"unsupported kind of command in the log: {unknown}")
     except RequestError as error:
-        # With its traceback, the error would keep all local variables of the stack frames in memory.
-        return error.with_traceback(None)
+        return as_result(error)

@@ -9,7 +9,7 @@ from itertools import islice, repeat, takewhile
 from google.protobuf.message import DecodeError
 
 from raftkv.command_table import CLIENT_COMMANDS
-from raftkv.errors import SESSION_EXPIRED, CorruptionError, RequestError, SessionExpired
+from raftkv.errors import SESSION_EXPIRED, CorruptionError, RequestError, SessionExpired, as_result
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
 from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import Entry, EntryKind, Membership, SnapshotMeta
@@ -166,7 +166,7 @@ class Application:
             try:
                 check_command(users, caller, command, partial(lease_is_in, store))
             except RequestError as error:
-                return error.with_traceback(None)
+                return as_result(error)
         return None
 
     def _apply_command(
@@ -221,7 +221,7 @@ class Application:
                 case _:
                     tokens.use(command.tokens_used.digests, store.leases.clock_ms)
         except RequestError as error:
-            return error.with_traceback(None)
+            return as_result(error)
         return rpc_pb2.AuthStatusResponse(header=header, enabled=users.is_on, authRevision=users.revision)
 
     def _apply_once(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from raftkv.errors import RequestError
+from raftkv.errors import RequestError, as_result
 from raftkv.pb import rpc_pb2
 from raftkv.state.auth import Caller
 from raftkv.state.machine.read_judge import ReadJudge
@@ -29,7 +29,7 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
         try:
             answer = read(request)
         except RequestError as error:
-            answers.append(error)
+            answers.append(as_result(error))
             continue
         answers.append(answer)
         size += len(answer)

@@ -32,6 +32,8 @@ MEMORY_BYTES_MAX: Final = 2 << 30
 """Limit for a node. The callers of a large store may together request eight times as much, and more."""
 OTHERS_S: Final = 30.0
 """Time within which other clients are answered afterwards."""
+REFUSED_S: Final = 4.0
+"""Time after which the node refuses a long read without a deadline that is still waiting for its turn."""
 VALUE: Final = bytes(1_000)
 
 Range, Put, Txn, Op = rpc_pb2.RangeRequest, rpc_pb2.PutRequest, rpc_pb2.TxnRequest, rpc_pb2.RequestOp
@@ -77,9 +79,10 @@ PATHS: Final = [f"/{service}/{name}" for service, names in SERVED.items() for na
 
 @contextmanager
 def node_with(keys: int, directory: Path) -> Iterator[Serving]:
-    """A cluster of one node."""
+    """A cluster of one node. It collects no garbage, so memory in a reference cycle stays in every run."""
+    (directory / "sitecustomize.py").write_text("import gc; gc.disable()")
     with servers_in(directory) as servers:
-        node = servers.start().ready()
+        node = servers.start(environment={"PYTHONPATH": f"{directory}:{Path(__file__).parents[3]}"}).ready()
         api = Api(node.endpoint)
         puts = [store_pb2.Command(put=Put(key=b"key%d" % number, value=VALUE)) for number in range(keys)]
         for first in range(0, keys, 1_000):
@@ -159,6 +162,7 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
 
         ask(CALLS)
         wait_for(is_full, "the limit of unread responses")
+        time.sleep(REFUSED_S)
 
         assert_answers_others(large)
         assert heap_bytes(large.process.pid) < MEMORY_BYTES_MAX
