@@ -262,7 +262,7 @@ class GrpcCall(Served):
                 raise headers.refusal
             message = first_message(self._buffer, headers.encoding, headers.message_bytes_max)
         except RequestError as error:
-            self.fail(error)
+            self.fail(as_result(error))
             return
         self._buffer = b""
         if rpc.gathered is not None and rpc.gathered(message, self):

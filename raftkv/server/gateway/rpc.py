@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, TypeVar
 
-from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted
+from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted, as_result
 from raftkv.net.grpc_messages import Metadata, TooLarge
 from raftkv.net.listeners.call import Response, whole
 from raftkv.net.listeners.exchange import CLIENT_CLOSED_REQUEST, Exchange, Headers, Identity, phrase_of
@@ -150,7 +150,8 @@ class Rpcs:
                 )
                 await self._call(method, Body(exchange, self._request_bytes_max), call)
         except RequestError as error:
-            await answer.fail(error.code, error.message)
+            failure = as_result(error)
+            await answer.fail(failure.code, failure.message)
         except TimeoutError:
             await answer.fail(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
         else:

@@ -210,6 +210,15 @@ async def test_unread_requests_of_a_cancelled_stream_are_freed_without_a_garbage
         gc.enable()
 
 
+async def test_repeated_calls_of_an_unknown_method_leave_nothing_behind():
+    protocol = port()
+
+    with little_memory():
+        for number in range(1, 101, 2):
+            protocol.data_received(call(PUT, number) + in_frames(number, framed(bytes(MESSAGE_BYTES_MAX)), 1 << 17))
+            await settled()
+
+
 async def waiting_calls(wire: Wire, count: int) -> list[PendingCall]:
     """Unary calls on one connection that wait for their responses."""
     calls: list[PendingCall] = []
