@@ -41,7 +41,9 @@ class Outage:
 
     def lasts(self, for_s: float = 0) -> bool:
         """A forked child has no probe, and must notice the outage itself."""
-        return self._pid == os.getpid() and not self._has_ended.wait(for_s)
+        if for_s:  # `wait` takes a lock, which a signal could leave held for all later calls.
+            self._has_ended.wait(for_s)
+        return self._pid == os.getpid() and not self._has_ended.is_set()
 
     def _probe(self, client: Callable[[], Client | None], key: str) -> None:
         try:

@@ -222,8 +222,6 @@ class PeriodicJob:
         """Whether this process has lost contact with the store since it last took over."""
         self._unconfirmed: RunState | None = None
         """The "begun" state whose write is not confirmed yet. The job has not been called for this attempt."""
-        self._lock = threading.RLock()
-        """Protects `_is_closed` and `_is_running`. Reentrant, because a finalizer can call `close`."""
         self._is_closed = False
         self._is_running = False
         self._pid = os.getpid()
@@ -419,12 +417,11 @@ class PeriodicJob:
         return at
 
     async def _execute(self, state: RunState, known: int, term: Any) -> None:
-        with self._lock:
-            if self._is_closed:
-                return
-            self._is_running = True
+        self._is_running = True  # This method and `_end` each set their flag first, so one sees that of the other.
         pause_s = 0.0
         try:
+            if self._is_closed:
+                return
             self._unconfirmed = state
             revision = await self.write(term, known, state)
             self._unconfirmed = None
@@ -472,9 +469,8 @@ class PeriodicJob:
 
     async def _end(self) -> None:
         """Start no new run, and let another process lead the schedule."""
-        with self._lock:
-            self._is_closed = True
-            lease = None if self._is_running else self._lease
+        self._is_closed = True
+        lease = None if self._is_running else self._lease
         if lease is not None:
             with contextlib.suppress(RequestError):
                 await settled(lease.revoke())
