@@ -1,5 +1,5 @@
 """Long tests that CI leaves to `make test-release`: soaks, other platforms, foreign systems, rare upgrades, tests of
-the test rigs, and variations of slow scenarios.
+the test rigs, and most of the slow scenarios.
 
 Run them also after a change of what they cover.
 """
@@ -27,7 +27,6 @@ PATHS = (
     "tests/sim/test_shrink.py",
     "tests/storage_faults/test_crash_points.py",
     "tests/storage_faults/test_damage.py",
-    "tests/storage_faults/test_damaged_nodes.py",
     "tests/storage_faults/test_disk_errors.py",
     "tests/storage_faults/test_lying_disk.py",
     "tests/test_exports.py",
@@ -37,7 +36,6 @@ PATHS = (
     "tests/versions/test_rebuilding.py",
     "tests/versions/test_recovery.py",
     "tests/versions/test_spares.py",
-    "tests/versions/test_store_time.py",
     "tests/versions/test_tie_breaker.py",
     "tests/versions/test_upgrade.py::test_after_a_complete_upgrade",
     "tests/year/",
@@ -71,7 +69,6 @@ SCENARIOS = (
     "tests/cli/serve/test_join.py",
     "tests/client/scheduling/test_outages.py",
     "tests/embedded/",
-    "tests/failover/test_links.py",
     "tests/failover/test_members.py",
     "tests/failover/test_spares.py",
     "tests/failover/test_unequal_members.py",
@@ -85,11 +82,8 @@ SCENARIOS = (
     "tests/server/services/test_flight.py",
     "tests/server/startup/",
     "tests/server/test_etcdctl.py",
-    "tests/server/test_full_disk.py",
     "tests/server/test_peer_tls.py",
     "tests/server/test_stopping.py",
-    "tests/server/test_tls_nodes.py",
-    "tests/state/auth/test_client.py",
     "tests/state/auth/test_without_quorum.py",
     "tests/state/machine/test_disk_faults.py",
     "tests/storage_faults/test_full_disks.py",
@@ -100,7 +94,7 @@ SCENARIOS = (
     "tests/tls/",
     "tests/versions/test_scheduling.py",
 )
-"""The long tests of each file vary one scenario, mostly with new processes each time. CI runs some of each file."""
+"""Most long tests of these paths start their own processes. CI runs some tests of each file."""
 SAMPLE_EVERY = 4
 
 
