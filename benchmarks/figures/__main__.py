@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from benchmarks.figures import pages
-from benchmarks.figures.parts import PARTS, REPEATS, STOP_S, NoResult, check_host, run
+from benchmarks.figures.parts import DEFAULT_PARTS, PARTS, REPEATS, STOP_S, NoResult, check_host, run
 from benchmarks.harness.runner import RESULTS, option, setting_of
 from benchmarks.harness.systems import note
 from raftkv.cli.options import FiniteRange
@@ -51,9 +51,10 @@ def measure(names: Sequence[str], results: Path, limit_s: float, repeats: int, *
 @option("--minutes", type=FiniteRange(1), default=60, help="Time limit. Parts that do not fit into it fail.")
 @option("--repeats", type=click.IntRange(1), help=f"Runs of each part.  [default: {REPEATS}, or 1 with --quick]")
 def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float, repeats: int | None) -> None:
-    """Measure all figures of the manual, or only some parts, and write them into README.md and docs/.
+    """Measure the figures of the manual, or only some parts, and write them into README.md and docs/.
 
-    The host should be quiet. After a failed part, the others still run, and the exit status is 1.
+    The part `lasting` runs only if it is named. The host should be quiet. After a failed part, the others still run,
+    and the exit status is 1.
     """
     if names and only_renders:
         raise click.UsageError("--render writes all saved results: name no part")
@@ -62,7 +63,9 @@ def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: floa
     results = RESULTS / ("figures-quick" if is_quick else "figures")
     results.mkdir(parents=True, exist_ok=True)
     repeats = repeats or (1 if is_quick else REPEATS)
-    failures = {} if only_renders else measure(names or list(PARTS), results, 60 * minutes, repeats, is_quick=is_quick)
+    failures = (
+        {} if only_renders else measure(names or DEFAULT_PARTS, results, 60 * minutes, repeats, is_quick=is_quick)
+    )
     if saved := pages.saved_results(results):
         for page in pages.write(saved, ROOT, results if is_quick else ROOT):
             note(f"wrote {page}")

@@ -53,26 +53,26 @@ _HICCUPS: Final = each("--row", "pause-leader pause-two disk-follower disk-leade
 _CALLS: Final = each("--call", "range-100 compare-and-put txn-100-puts txn-read-only lease-renewal")
 
 PARTS: Final = {
-    "outages": Part(50, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
-    "hiccups": Part(110, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
+    "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
+    "hiccups": Part(150, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
     "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
     "zones": Part(30, f"{ZONES}=20 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "near-zones": Part(20, f"{ZONES}=2 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "sustained": Part(
-        95,
+        100,
         "soak --against=etcd --operation=put --trial=flood",
         "--minutes=0.4 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
-    "workers": Part(25, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),
+    "workers": Part(20, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),
     "lasting": Part(
-        150,
+        135,
         "failover --against=etcd --rate=500",
         each("--lasting", _LASTING),
         "--lasting=hanging-disk --at=follower --seconds=6.5",
     ),
     "throughput": Part(
-        45,
+        70,
         "throughput --against=etcd --operation=put --operation=get --generator=h2load --generator=client --repeats=1",
         "--connections=100x10 --callers=1000 --seconds=2 --warm-up=0.5",
         "--connections=1x1 --callers=2 --seconds=1 --warm-up=0.5",
@@ -80,12 +80,14 @@ PARTS: Final = {
     "calls": Part(30, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
     "many-workers": Part(
-        50, f"job_queue {each('--many', 'backlog idle lock semaphore')}", "--seconds=2", "--seconds=0.5"
+        40, f"job_queue {each('--many', 'backlog idle lock semaphore')}", "--seconds=2", "--seconds=0.5"
     ),
     "fires": Part(15, "disaster fires --with-backup --seconds=1 --count=1", "--rate=2000", "--rate=100"),
-    "keys": Part(40, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
+    "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }
 """The most important ones come first, in case the time runs out."""
+DEFAULT_PARTS: Final = [name for name in PARTS if name != "lasting"]
+"""These fit into an hour."""
 
 _PROGRAMS: Final = {"workers": "redis-server", "throughput": "h2load", "calls": "h2load", "outages": "strace"}
 
