@@ -27,7 +27,7 @@ def test_the_manual_has_one_place_for_each_table_and_shows_each_part():
     assert {part for block in pages.BLOCKS.values() for part in block.parts} == set(parts.PARTS)
 
 
-def test_five_runs_of_all_parts_are_planned_within_an_hour():
+def test_five_runs_of_the_default_parts_are_planned_within_an_hour():
     assert parts.REPEATS >= 5
     assert parts.REPEATS * sum(parts.PARTS[name].seconds for name in parts.DEFAULT_PARTS) < 3600
 
