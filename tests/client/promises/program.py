@@ -28,6 +28,9 @@ CLIENTS = ("blocking", "asyncio", "blocking", "blocking on grpcio", "blocking", 
 STEPS = 6
 LONG_TTL_S = 600
 SETUP_S = 30
+LEAVE_S = 3
+"""Time to leave a silent member. It gets no slack, which would hide a late client. A late seed is repeated instead."""
+LATE = f"it stayed at a silent member for {LEAVE_S} s"
 
 
 class Program:
@@ -75,14 +78,13 @@ class Program:
             await settled(self.kv.get(self.name, serializable=True, timeout=SETUP_S))
 
     async def leave_silent_member(self):
-        began = time.monotonic()
-        timeout = self.timeout if self.timeout < 0.5 else 2 + self.slack_s
-        while True:
+        end = time.monotonic() + LEAVE_S
+        timeout = self.timeout if self.timeout < 0.5 else LEAVE_S
+        while time.monotonic() < end:
             with suppress(raftkv.RequestError):
                 await settled(self.kv.get(self.name, serializable=True, timeout=timeout))
-                break
-            self.check_time(began, 1)
-        self.check_time(began, 1)
+                return
+        self.faults.append(LATE)
 
     async def give_up_lock(self):
         lease = self.random.choice([None, None, self.steps.lent])

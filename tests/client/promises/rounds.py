@@ -36,6 +36,7 @@ class Round:
         self.random = Random(seeds[0])
         self.ready = list(cluster.endpoints)
         self.programs, self.histories, self.faults = {}, {}, []
+        self.late = set()
 
     async def run(self):
         balancing = Random(self.seeds[0])
@@ -68,8 +69,9 @@ class Round:
         names = self.cluster.names
         self.phase("connect")
         self.phase("attack", self.disturb)
-        self.phase("warm_up")
-        self.while_paused([self.random.choice(names)], lambda: self.phase("leave_silent_member"))
+        if late := self.late_seeds():
+            for seed in sorted(late & self.late_seeds()):
+                self.report(seed, "leave_silent_member", [f"{program.LATE}, twice"])
         self.phase("answer")
         self.while_paused(names, lambda: self.phase("give_up_lock"))
         self.phase("answer")
@@ -78,6 +80,14 @@ class Round:
         for lease in self.kv.leases():
             with suppress(raftkv.NotFound):
                 self.send(lease_calls.revoke(lease))
+
+    def late_seeds(self):
+        """Pause each member in turn, and so the one that each program uses."""
+        self.late = set()
+        for name in self.random.sample(self.cluster.names, len(self.cluster.names)):
+            self.phase("warm_up")
+            self.while_paused([name], lambda: self.phase("leave_silent_member"))
+        return self.late
 
     def phase(self, name, meanwhile=lambda: None):
         for _, pipe in self.programs.values():
@@ -92,7 +102,12 @@ class Round:
                 os.kill(process.pid, signal.SIGUSR1)
                 process.join(0.5)
                 self.end(seed)
-            self.faults += [f"seed {seed} {self.histories.get(seed)}, {name}: {fault}" for fault in faults]
+            if program.LATE in faults:
+                self.late.add(seed)
+            self.report(seed, name, [fault for fault in faults if fault != program.LATE])
+
+    def report(self, seed, phase, faults):
+        self.faults += [f"seed {seed} {self.histories.get(seed)}, {phase}: {fault}" for fault in faults]
 
     def while_paused(self, names, action):
         cluster = self.cluster
