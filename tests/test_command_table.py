@@ -58,7 +58,7 @@ async def test_a_write_is_applied_once_obeys_the_quota_and_is_audited(tmp_path, 
             (answer,) = await ask(service(audit=audit), command)
             assert answer.HasField(name)
             assert await revision_of(store) == before + new_revisions
-        (in_full_store,) = await ask(service(replace(LIMITS, is_full=lambda _: True)), command)
+        (in_full_store,) = await ask(service(replace(LIMITS, is_full=lambda: True)), command)
         (in_old_cluster,) = await ask(service(version=1), command)
         audit.close(TIMEOUT_S)
 

@@ -221,7 +221,7 @@ class Server:
             listened_urls=start.listened_urls,
         )
         guard.forget(self.node.removed)
-        own_profile = OwnProfile(config, self.node, free_bytes=lambda: self._space.free_bytes)
+        own_profile = OwnProfile(config, self._machine, free_bytes=lambda: self._space.free_bytes)
         self._transport = PeerTransport(
             node_id=node_id,
             cluster_id=self.node.cluster_id,

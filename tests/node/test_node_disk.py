@@ -375,5 +375,5 @@ async def test_the_database_size_is_updated_by_a_commit(tmp_path: Path) -> None:
         only.applier.commit()
         await settled()
 
-        assert only.node.bytes_on_disk == only.machine.bytes_on_disk > 0
-        assert only.node.bytes_in_use == only.machine.bytes_in_use > 100 * 1024
+        assert only.machine.bytes_at_commit == only.machine.bytes_on_disk > 0
+        assert only.machine.bytes_in_use > 100 * 1024

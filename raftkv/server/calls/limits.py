@@ -39,7 +39,7 @@ EVICTION_WAIT_MAX_S = 5.0
 class Limits:
     request_bytes_max: int
     txn_ops_max: int
-    is_full: Callable[[int], bool] = lambda _: False
+    is_full: Callable[[], bool] = lambda: False
     """See `Capacity.is_full`."""
     has_reserve: Callable[[], bool] = lambda: False
     space: SpaceKeeper | None = None
@@ -65,7 +65,7 @@ class Limits:
         if sizes and self.space is not None:
             await self.space.admit_small(len(sizes), sum(sizes), timeout_s=min(timeout_s / 4, EVICTION_WAIT_MAX_S))
 
-    def check(self, command: store_pb2.Command, node: Node) -> bool:
+    def check(self, command: store_pb2.Command) -> bool:
         """Raise the same errors as etcd if a command is not allowed. This removes `usesReserve` from the command, because
         a member of an earlier release would log a repetition of it without that field.
 
@@ -87,7 +87,7 @@ class Limits:
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
         if CLIENT_COMMANDS[operation].adds_data(getattr(command, operation)):
-            self.check_room(node, uses_reserve=uses_reserve or operation in ("lock", "claim"))  # Jobs might take locks.
+            self.check_room(uses_reserve=uses_reserve or operation in ("lock", "claim"))  # Jobs might take locks.
             if self.space is not None and size > SMALL_BYTES_MAX and not uses_reserve and _may_be_dropped(command):
                 self.space.admit_large(size)
             return operation == "claim" or (uses_reserve and not _takes_lock(command.txn))
@@ -99,11 +99,11 @@ class Limits:
         if self.space is not None:
             self.space.note_worker()
 
-    def admits(self, size: int, node: Node) -> bool:
+    def admits(self, size: int) -> bool:
         """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
         if size > SMALL_BYTES_MAX and self.is_evicting():
             return False
-        return size <= self.request_bytes_max and not self.is_full(node.bytes_in_use) and not self.alarms()
+        return size <= self.request_bytes_max and not self.is_full() and not self.alarms()
 
     def is_evicting(self) -> bool:
         """Return whether `check` might refuse large evictable values."""
@@ -124,7 +124,7 @@ class Limits:
         if len(longest) > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
 
-    def check_room(self, node: Node, *, uses_reserve: bool = False) -> None:
+    def check_room(self, *, uses_reserve: bool = False) -> None:
         """Check whether a write is allowed to add data to the database.
 
         The leader refuses new data as soon as its database exceeds the limit. It also raises the alarm NOSPACE
@@ -136,7 +136,7 @@ class Limits:
         alarms = self.alarms()
         if alarms:  # Usually, there are no alarms, and the check can be skipped.
             self.check_sound()
-        if self.is_full(node.bytes_in_use) or (alarms and self._is_on(rpc_pb2.NOSPACE)):
+        if self.is_full() or (alarms and self._is_on(rpc_pb2.NOSPACE)):
             is_excepted = uses_reserve and all(one.by_itself for one in alarms) and self.has_reserve()
             if not is_excepted:
                 raise ResourceExhausted(NO_SPACE)

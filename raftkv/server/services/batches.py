@@ -108,7 +108,7 @@ class StoreService:
         # raftkv's client repeats the batch until its deadline, and then knows that nothing was applied.
         if self._node.serving.is_cut_off and not any(command.range.serializable for command in request.commands):
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
-        if self._audit is None and self._limits.admits(len(raw), self._node) and plain_puts(request, raw) is not None:
+        if self._audit is None and self._limits.admits(len(raw)) and plain_puts(request, raw) is not None:
             return await self._put_all(request, context)
         if not all(command.HasField("range") for command in request.commands):
             await self._limits.catch_up(self._node, timeout_s=context.hold_s)
@@ -119,7 +119,7 @@ class StoreService:
         of_workers: list[int] = []
         for position, command in enumerate(request.commands):
             try:
-                if self._limits.check(command, self._node):
+                if self._limits.check(command):
                     of_workers.append(position)
                 if first_version := CLIENT_COMMANDS[command.WhichOneof("operation")].first_version:
                     self._prepare_compound(command, first_version)

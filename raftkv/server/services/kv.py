@@ -133,7 +133,7 @@ class KvService:
             return None
         put = request.SerializeToString()
         self._limits.check_size(command_bytes("put", len(put)))
-        self._limits.check_room(self._node)
+        self._limits.check_room()
         return command_head("put", len(put)) + put
 
     def _unparsed_put(self, raw: bytes) -> bytes | None:
@@ -141,7 +141,7 @@ class KvService:
         if not has_only_key_and_value(raw):
             return None
         commands = command_head("put", len(raw)) + raw
-        return commands if self._limits.admits(len(commands), self._node) else None
+        return commands if self._limits.admits(len(commands)) else None
 
     def _delete_of_one(self, request: rpc_pb2.DeleteRangeRequest) -> bytes | None:
         return None if request.range_end or self._limits.alarms() else self._checked(delete_range=request)
@@ -152,7 +152,7 @@ class KvService:
             # This txn is valid. Its general checks would take ten times as long as recognizing it.
             txn = request.SerializeToString()
             commands = command_head("txn", len(txn)) + txn
-            if self._limits.admits(len(commands), self._node):
+            if self._limits.admits(len(commands)):
                 return commands
         if request.ByteSize() > GROUPED_TXN_BYTES_MAX:
             return None
@@ -218,7 +218,7 @@ class KvService:
             command = store_pb2.Command(**operation)  # type: ignore[arg-type]  # One of the fields of its oneof.
         except DecodeError:
             raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
-        self._limits.check(command, self._node)
+        self._limits.check(command)
         return as_batch(command.SerializeToString())
 
     async def _submit(self, commands: bytes, context: Context, *, operations: int = 1) -> Any:

@@ -153,7 +153,7 @@ class LeaseService:
         """Build the grant command. The ID and the minimum TTL are settled here, so all nodes apply the same values."""
         ttl_s = granted_ttl_s(request.TTL, min_s=self._min_ttl_s)
         lease_id = request.ID or 1 + secrets.randbelow(ID_MAX)
-        self._limits.check_room(self._node, uses_reserve=request.usesReserve)
+        self._limits.check_room(uses_reserve=request.usesReserve)
         granted = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
         version = self._versions.present if request.countsStops and self._versions is not None else 0
         if version >= PROFILES:

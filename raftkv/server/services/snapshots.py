@@ -70,12 +70,13 @@ class SnapshotStreams:
         opened = ExitStack()
         try:
             await self._catch_up()
-            prepared, cluster_version = await self._node.read_local(
-                lambda machine: (machine.prepare_snapshot(), machine.records.cluster_version), timeout_s=PREPARE_S
+            prepared, cluster_version, state_bytes = await self._node.read_local(
+                lambda machine: (machine.prepare_snapshot(), machine.records.cluster_version, machine.bytes_in_use),
+                timeout_s=PREPARE_S,
             )
             version = etcd_storage_version(cluster_version)
             path = self._directory / f"client-{next(self._numbers)}.snapshot"
-            pieces, size = await loop.run_in_executor(thread, _open, opened, prepared, path, self._node.bytes_in_use)
+            pieces, size = await loop.run_in_executor(thread, _open, opened, prepared, path, state_bytes)
             remaining = exported_bytes(size)
             while (piece := await loop.run_in_executor(thread, next, pieces, None)) is not None:
                 remaining = max(0, remaining - len(piece))

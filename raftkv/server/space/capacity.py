@@ -35,10 +35,10 @@ RESERVE_BYTES_MIN: Final = 32 << 20
 class OwnProfile:
     """Returns this member's current profile when it is called. `free_bytes` returns the free space on its disk."""
 
-    def __init__(self, config: ServerConfig, node: Node, *, free_bytes: Callable[[], int | None]) -> None:
+    def __init__(self, config: ServerConfig, machine: StateMachine, *, free_bytes: Callable[[], int | None]) -> None:
         self._profile = profile_of(config)
         self._free_bytes_min = config.watchdog_disk_free_bytes
-        self._node = node
+        self._machine = machine
         self._free_bytes = free_bytes
         self._memory_at = -inf
 
@@ -47,7 +47,7 @@ class OwnProfile:
         if time.monotonic() >= self._memory_at + MEMORY_LOOK_S:
             profile.memory_bytes, self._memory_at = memory_limit_bytes(), time.monotonic()
         if free_bytes:
-            profile.room_bytes = self._node.bytes_on_disk + max(0, free_bytes - self._free_bytes_min)
+            profile.room_bytes = self._machine.bytes_at_commit + max(0, free_bytes - self._free_bytes_min)
         else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
             profile.room_bytes = inf
         profile.wall_ms = wall_clock_ms()
@@ -92,9 +92,10 @@ class Capacity:
     def usable_bytes(self, sizes: tuple[int, int] | None = None) -> float:
         """Return the size at which writes stop, because of the quota, the memory or the disks.
 
-        `sizes` are those of the database and of its index; by default, at the last commit.
+        `sizes` are those of the database and of its index; by default, at the last commit. The result is never 0,
+        although a member of release 0.6 can report that much room after its start.
         """
-        return min(self.quota_bytes, self.room_bytes, self._fitting_bytes(self.memory_bytes, sizes))
+        return max(1, min(self.quota_bytes, self.room_bytes, self._fitting_bytes(self.memory_bytes, sizes)))
 
     def gain_bytes(self, size_bytes: int, index_bytes: int) -> float:
         """Return how much of `usable_bytes` the removal of some data frees. If memory is short, only its index counts."""
@@ -110,10 +111,11 @@ class Capacity:
         self.has_spare_space = own.room_bytes < inf and 2 * self._machine.bytes_in_use < limit_bytes
         self._machine.upkeep.space_measured(has_spare=self.has_spare_space)
 
-    def is_full(self, size_bytes: int) -> bool:
+    def is_full(self) -> bool:
         """Return whether this member refuses new data even without an alarm. Only the leader does, because the database
         of a follower might lack deletions and compactions.
         """
+        size_bytes = self._machine.bytes_in_use
         leads_near_limit = size_bytes > self._last_limit_bytes and self._node.raft.role is RoleName.LEADER
         return leads_near_limit and size_bytes > self.limit_bytes
 

@@ -40,7 +40,7 @@ class Node:
 
     async def read_local(self, _look: Any, *, timeout_s: float) -> Any:
         assert timeout_s > 0
-        return self.copy, CLUSTER_VERSION
+        return self.copy, CLUSTER_VERSION, self.bytes_in_use
 
     def copy(self, path: Path) -> None:
         self.copies += 1

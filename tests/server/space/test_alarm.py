@@ -61,18 +61,18 @@ class First:
 def test_new_data_is_refused_only_if_no_quorum_can_hold_it(small: Any, sizes: str, spares: int, is_full: bool) -> None:
     leader = First(profiles_of(*(small if one == "s" else LARGE for one in sizes), spares=spares))
 
-    assert (leader.capacity.is_full(500 * MIB), leader.changes()) == (is_full, [(ACTIVATE, 1)] if is_full else [])
+    assert (leader.capacity.is_full(), leader.changes()) == (is_full, [(ACTIVATE, 1)] if is_full else [])
 
 
 def test_a_voter_that_was_never_connected_is_not_assumed_to_have_enough_memory() -> None:
-    assert First(profiles_of(LARGE, sized(memory=512), None)).capacity.is_full(500 * MIB)
-    assert not First(profiles_of(LARGE, sized(400), None)).capacity.is_full(500 * MIB)
+    assert First(profiles_of(LARGE, sized(memory=512), None)).capacity.is_full()
+    assert not First(profiles_of(LARGE, sized(400), None)).capacity.is_full()
 
 
 def test_a_follower_whose_database_is_too_large_refuses_nothing() -> None:
     follower = First(profiles_of(*[sized(400)] * 3), leader=2)
 
-    assert (follower.capacity.is_full(500 * MIB), follower.changes()) == (False, [])
+    assert (follower.capacity.is_full(), follower.changes()) == (False, [])
 
 
 @pytest.mark.parametrize(("quota", "expected"), [(400, []), (520, []), (600, [(DEACTIVATE, 3)])])

@@ -175,9 +175,7 @@ def test_a_node_does_not_start_with_an_unwritable_audit_log(tmp_path: Path) -> N
 async def test_the_audit_log_has_writes_whose_client_has_disconnected(tmp_path: Path) -> None:
     """They might be applied nevertheless."""
     noting = AuditLog(str(tmp_path / "audit"))
-    busy_node: Any = SimpleNamespace(
-        serving=Serving(timeout_s=1), bytes_in_use=0, submit=lambda *_, **__: asyncio.Event().wait()
-    )
+    busy_node: Any = SimpleNamespace(serving=Serving(timeout_s=1), submit=lambda *_, **__: asyncio.Event().wait())
     limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
     store = StoreService(busy_node, limits, LongReadLimit(), noting)
     command = store_pb2.Command(put=rpc_pb2.PutRequest(key=b"a", value=b"v"))
