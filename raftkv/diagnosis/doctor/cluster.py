@@ -108,6 +108,11 @@ class Cluster:
         return self.leader != NO_NODE and has_quorum(self.membership, storing)
 
     @property
+    def silent_voters(self) -> frozenset[NodeId]:
+        """The voters from which neither the caller nor the other members receive messages."""
+        return frozenset(one.node for one in self.members if one.is_voter and one.answer is None and not one.is_heard)
+
+    @property
     def has_tie_breaker(self) -> bool:
         return any(report.tie_breaker.address for report in self.reports)
 

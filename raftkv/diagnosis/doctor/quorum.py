@@ -119,9 +119,7 @@ def _one_more_voter(cluster: Cluster) -> str:
 
 def _no_quorum(cluster: Cluster) -> Finding:
     voters = len(cluster.membership.voters)
-    silent = cluster.names(
-        {one.node for one in cluster.members if one.is_voter and one.answer is None and not one.is_heard}
-    )
+    silent = cluster.names(cluster.silent_voters)
     is_lost = bool(silent) and voters - len(silent) < majority(voters)
     missing = f"{len(silent)} of {voters} voters {'does' if len(silent) == 1 else 'do'} not answer ({listed(silent)})"
     mend = "look for the cause: raftkv why"

@@ -40,6 +40,7 @@ def summary(cluster: Cluster) -> dict[str, Any]:
         "spare": max(0, cluster.spare) if cluster.has_quorum else 0,
         "voters": len(cluster.membership.voters),
         "serving": len(cluster.serving),
+        "answering": len(cluster.membership.voters - cluster.silent_voters),
         "leader": cluster.name_of(cluster.leader) if cluster.leader else None,
         "leader_since": cluster.leader_since or None,
         "term": cluster.term,

@@ -159,6 +159,20 @@ def test_the_page_shows_the_links_of_a_cut_off_node(cluster: LocalCluster, brows
     browser.see("#spare", r"1\s+more may fail")
 
 
+@needs("chromium", "chromedriver")
+def test_without_a_quorum_the_page_counts_the_voters_that_answer(cluster: LocalCluster, browser: Browser) -> None:
+    browser.go(page_of(cluster, "n1"))
+    browser.see("#since", "3 of 3 voters available")
+
+    cluster.kill("n2")
+    cluster.kill("n3")
+
+    browser.see("#findings", "2 of 3 voters do not answer")
+    browser.see("#since", "1 of 3 voters answers")
+    cluster.start(["n2", "n3"])
+    browser.see("#since", "3 of 3 voters available")
+
+
 def led_to_its_end(cluster: LocalCluster, name: str) -> bool:
     """Whether this node was the leader until it was killed, by its own flight record."""
     seen = events(read_lines(cluster.data_path(name)))

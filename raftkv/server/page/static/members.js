@@ -24,7 +24,11 @@ export function showState(cluster) {
   const since = cluster.leader_since
     ? `since ${clock(cluster.leader_since)}, for ${duration(Math.max(0, cluster.clock - cluster.leader_since))} · term ${cluster.term} · `
     : "";
-  say(byId("since"), `${since}${cluster.serving} of ${cluster.voters} voters available · revision ${count(cluster.revision)}${cluster.next_change ? ` · ${cluster.next_change}` : ""}`);
+  // Without a leader, no voter serves, but some might answer.
+  const voters = cluster.leader
+    ? `${cluster.serving} of ${cluster.voters} voters available`
+    : `${cluster.answering} of ${cluster.voters} voters ${cluster.answering === 1 ? "answers" : "answer"}`;
+  say(byId("since"), `${since}${voters} · revision ${count(cluster.revision)}${cluster.next_change ? ` · ${cluster.next_change}` : ""}`);
   showFindings(cluster.findings);
 }
 
