@@ -39,6 +39,7 @@ ROWS: dict[int, set[str]] = {
     },
     1: {
         "durations",
+        "folders",
         "version",
         "state.auth",
         "net.endpoints",

@@ -20,6 +20,7 @@ COMMANDS = {
     "put": Lazy("etcdctl.kv", "put", "Store a value under a key."),
     "get": Lazy("etcdctl.kv", "get", "Get a key or a range of keys."),
     "del": Lazy("etcdctl.kv", "delete", "Delete a key or a range of keys."),
+    "ls": Lazy("keys.ls", "ls", "List one level of keys, like folders."),
     "history": Lazy("history", "history", "List the revisions of a key."),
     "revert": Lazy("history", "revert", "Restore the values that a key or a prefix had at a revision."),
     "txn": Lazy("etcdctl.txn", "txn", "Read a transaction from stdin, and apply it atomically."),
@@ -79,7 +80,7 @@ COMMANDS = {
 
 SECTIONS = {
     "Commands to start": "demo serve cluster version completion",
-    "Commands to use the store": "put get del txn watch history revert lease lock elect queue",
+    "Commands to use the store": "put get del ls txn watch history revert lease lock elect queue",
     "Commands to operate a cluster": "doctor member cluster-size tie-breaker move-leader backup snapshot data compaction "
     "defrag alarm auth user role cert migrate make-mirror downgrade",
     "Commands to look inside": "top why endpoint check drill",

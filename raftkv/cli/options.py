@@ -23,6 +23,7 @@ from raftkv.net.endpoints import LOGIN_IGNORED, parse_endpoints, without_login
 
 ENVIRONMENT_PREFIXES = ("RAFTKV_", "ETCDCTL_")
 FORMATS = ("simple", "json", "table", "fields", "protobuf")
+TTL_MAX_S = 9_000_000_000  # The longest TTL that servers grant.
 _META = "raftkv.cli.globals"  # Key in click's `ctx.meta` under which the global flags are stored.
 
 
@@ -45,6 +46,22 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # Not generic in old
             above = "" if self.zero else " above zero"
             self.fail(f'"{value}" is not a duration{above}, such as 300ms, 5s or 1m30s', param, ctx)
         return seconds
+
+
+class Lifetime(click.ParamType):  # type: ignore[type-arg]
+    """A TTL such as `5m` or `300`, converted to whole seconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        text = str(value)
+        try:
+            seconds = parse_time(f"{text}s" if text.isdigit() else text)
+        except ValueError:
+            seconds = 0.0
+        if not (1 <= seconds <= TTL_MAX_S and math.isclose(seconds, round(seconds), rel_tol=0, abs_tol=0.004)):
+            self.fail(f'"{value}" is not whole seconds from 1s to 285 years, such as 90s, 5m or 7d', param, ctx)
+        return round(seconds)
 
 
 class FiniteRange(click.FloatRange):

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from typing import Any
 
 import click
 
 from raftkv.cli.answers import call, show_answer
+from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl import requests
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import Integer, OneOf, Settings, flag
+from raftkv.cli.options import Integer, Lifetime, OneOf, Settings, flag
+from raftkv.errors import Outcome, RequestError
 from raftkv.pb import paths, rpc_pb2
 
 PUT_EXAMPLES = """
@@ -19,6 +22,7 @@ raftkv put greeting hello
 raftkv put greeting -- -starts-with-a-dash
 cat photo.jpg | raftkv put photo                read the value from stdin
 raftkv put greeting hi --prev-kv                also print the previous value
+raftkv put session/ann 4711 --ttl 5m            delete the key after five minutes
 """
 GET_EXAMPLES = """
 raftkv get greeting
@@ -49,17 +53,35 @@ raftkv compaction 1234 --physical --command-timeout 1m
     default="0",
     help="Hexadecimal ID of the lease to attach to the key.",
 )
+@click.option("--ttl", type=Lifetime(), help="Delete the key after this time, such as 90s, 5m or 7d.")
 @flag("--prev-kv", help="Also print the previous key-value pair.")
 @flag("--ignore-value", help="Update the key without changing its value.")
 @flag("--ignore-lease", help="Update the key without changing its lease.")
-def put(settings: Settings, arguments: tuple[str, ...], **options: Any) -> None:
+def put(settings: Settings, arguments: tuple[str, ...], ttl: int | None, **options: Any) -> None:
     """Store a value under a key.
 
     If VALUE is not given, the value is read from stdin. Write '--' before a value that begins with '-'.
     """
+    if ttl and (options["lease"] or options["ignore_lease"]):
+        raise bad_arguments("--ttl gives the key a new lease; allowed: only one of --ttl, --lease and --ignore-lease")
     from_stdin = len(arguments) == 1 and not options["ignore_value"]
     request = requests.put_request(arguments, stdin_value=sys.stdin.buffer.read() if from_stdin else b"", **options)
-    show_answer(settings, "put", paths.PUT, request)
+    if ttl is None:
+        show_answer(settings, "put", paths.PUT, request)
+        return
+
+    from raftkv.cli.printers import printer
+
+    show = printer(settings, "put")
+    with caller_of(settings) as caller:
+        request.lease = caller.call(paths.LEASE_GRANT, TTL=ttl, countsStops=True).ID
+        try:
+            show(caller.call(paths.PUT, request))
+        except RequestError as error:
+            if error.outcome is Outcome.NOT_APPLIED:
+                with suppress(RequestError):  # The empty lease then expires by itself.
+                    caller.call(paths.LEASE_REVOKE, ID=request.lease)
+            raise
 
 
 @command("get", examples=GET_EXAMPLES)

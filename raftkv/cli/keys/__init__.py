@@ -1,0 +1,1 @@
+"""The commands for everyday work with many keys: `ls`, `export` and `import`."""
