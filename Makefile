@@ -35,10 +35,10 @@ PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 test: compiled ## Test every package and one failover, in about three minutes
 	$(PYTEST) -m "not long" $(ARGS)
 
-test-long: compiled ## Run the other tests, which are slow or need other programs
+test-long: compiled ## Run the tests that are slow or need other programs; ROTATION=COMMIT repeats the choice of cases of that commit
 	$(PYTEST) -m "long and not before_release" $(ARGS)
 
-test-release: compiled ## Run the tests that CI leaves out, such as mixed clusters with every release
+test-release: compiled ## Run the tests that CI leaves out: soaks, other systems, and the remaining seeds and releases
 	$(PYTEST) -m before_release $(ARGS)
 
 test-all: compiled ## Run all tests

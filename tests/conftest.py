@@ -13,7 +13,7 @@ from enum import Enum
 
 import pytest
 
-pytest_plugins = ["tests.needs", "tests.folder_times"]
+pytest_plugins = ["tests.needs", "tests.rotation", "tests.folder_times"]
 
 PARAMETER_CHARACTERS_MAX = 60
 

@@ -14,8 +14,6 @@ from typing import NoReturn
 
 import pytest
 
-from tests import before_release
-
 PACKAGES = {
     "chromedriver": "Debian: chromium-driver",
     "chromium": "Debian: chromium",
@@ -79,22 +77,11 @@ def pytest_runtest_makereport():
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "needs(*programs): runs programs of other projects; implies `long`")
-    config.addinivalue_line("markers", "before_release: left to `make test-release`; implies `long`")
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
-    if any(map(item.get_closest_marker, ("needs", "before_release"))) or "needs_etcd" in item.fixturenames:
+    if item.get_closest_marker("needs") or "needs_etcd" in item.fixturenames:
         item.add_marker(pytest.mark.long)
-    if item.get_closest_marker("long") and item.nodeid.startswith(before_release.PATHS):
-        item.add_marker(pytest.mark.before_release)
-
-
-@pytest.hookimpl(tryfirst=True)  # Before `-m` selects.
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    long = (item for item in items if item.get_closest_marker("long"))
-    in_ci = {item.nodeid: item for item in long if not item.get_closest_marker("before_release")}
-    for name in before_release.outside_sample(in_ci):
-        in_ci[name].add_marker(pytest.mark.before_release)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -42,5 +42,11 @@ def _newest_python() -> None:
 
 
 @pytest.mark.usefixtures("_newest_python")
+def test_the_client_keeps_its_promises_on_the_newest_python() -> None:
+    make("test", "WORKERS=0", "ARGS=tests/client/promises")
+
+
+@pytest.mark.before_release
+@pytest.mark.usefixtures("_newest_python")
 def test_clusters_and_clients_run_on_the_newest_python() -> None:
     make("test", "WORKERS=2", f"ARGS={TESTS}")

@@ -1,12 +1,32 @@
-"""The pinned dependencies."""
+"""The allowed and the pinned versions of dependencies."""
 
 import re
+import tomllib
 from pathlib import Path
+
+from packaging.requirements import Requirement
+
+ROOT = Path(__file__).parents[1]
 
 
 def pins(name):
-    return set(re.findall(r"^\S+==\S+", (Path(__file__).parent.parent / name).read_text(), re.MULTILINE))
+    return set(re.findall(r"^\S+==\S+", (ROOT / name).read_text(), re.MULTILINE))
 
 
 def test_the_demo_runs_on_the_versions_that_the_tests_use():
     assert set() < pins("requirements-demo.lock") < pins("requirements.lock")
+
+
+def test_lmdb_versions_that_crash_a_node_are_excluded() -> None:
+    """jnwatson/py-lmdb: issues 431 (2.1.0) and 475 (2.2.0, 2.2.1)."""
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    versions = ["1.6.2", "2.0.0", "2.1.0", "2.1.1", "2.2.0", "2.2.1", "2.3.0", "3.0.0", "4.0.0"]
+
+    allowed = {
+        extra: list(requirement.specifier.filter(versions))
+        for extra, texts in extras.items()
+        for requirement in map(Requirement, texts)
+        if requirement.name == "lmdb"
+    }
+
+    assert allowed == {"server": ["1.6.2", "2.0.0", "2.1.1", "2.3.0", "3.0.0"]}

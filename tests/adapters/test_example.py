@@ -151,6 +151,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         yield Shop(stack, tmp_path, folder / "packages")
 
 
+@pytest.mark.rotated
 @needs("pg_config")
 @pytest.mark.parametrize("server", SERVERS)
 def test_the_example_project_survives_a_bad_day_without_an_operator(shop: Shop, server: str) -> None:

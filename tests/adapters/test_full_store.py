@@ -120,7 +120,7 @@ def test_a_task_whose_record_was_evicted_keeps_counting_its_attempts(kv: raftkv.
     assert backend.get_result(result.id).return_value == "done"
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(2))
 def test_no_mix_of_evictable_writes_stops_or_deletes_other_data(seed: int) -> None:
     """Pages and results of about twice the quota, between lasting writes, some of which replace pages. The leader is
@@ -237,7 +237,7 @@ def test_a_new_worker_empties_a_queue_that_has_filled_the_store() -> None:
         wait_for(lambda: is_accepted(lambda: kv.put("session", "ann")), "space")
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("flag", ["--limit-history=false", "--auto-compaction-retention=0"])
 def test_a_store_that_must_keep_its_history_fills_up_and_has_a_limited_reserve(flag: str, caplog) -> None:
     with small_store(flag) as kv:

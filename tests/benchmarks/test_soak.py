@@ -78,7 +78,7 @@ def test_a_load_that_exceeds_the_disk_is_refused_before_any_node_starts(
     assert "lower --size-gb" in result.output
 
 
-@pytest.mark.long
+@pytest.mark.before_release
 def test_a_short_soak_with_all_trials_reports_every_figure(tmp_path: Path) -> None:
     shape = SHAPES["large"].with_size(4e6)
     times = {"every_s": 0.5, "compact_every_s": 0.5, "calibrate_s": 1, "down_s": 0, "flood_s": 1, "wait_s": 10}

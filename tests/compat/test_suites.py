@@ -12,7 +12,7 @@ from tests.compat.sessions import results_of
 from tests.compat.suites import SUITES
 from tests.needs import needs
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.before_release
 
 TOO_LONG = frozenset({"etcd3 (Python)", "aetcd", "Django", "limits"})
 """Left to `make compat`, because they sleep or install for a minute and more."""

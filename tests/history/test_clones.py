@@ -15,6 +15,7 @@ from tests.sim.tier_three.episodes import write
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("layout", [THREE, PAIR], ids=["three", "pair"])
 @pytest.mark.parametrize("finds_itself", [True, False], ids=["clones stop", "only peers refuse"])
 def test_members_can_restart_and_be_cut_off_while_clones_of_all_of_them_run(layout, finds_itself, monkeypatch):

@@ -42,6 +42,7 @@ async def end_clones(cluster: Cluster) -> None:
     await cluster.heal("the end of the clones")
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(3))
 def test_clones_that_have_run_beside_their_members_never_displace_them(seed: int) -> None:
     rng = random.Random(seed)
@@ -68,6 +69,7 @@ def test_clones_that_have_run_beside_their_members_never_displace_them(seed: int
     simulate(script, rng.choice((THREE, THREE, Layout(5, 5))), seed)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(2))
 def test_older_copies_that_start_while_their_members_are_away_do_not_displace_them(seed: int) -> None:
     rng = random.Random(seed)
@@ -88,6 +90,7 @@ def test_older_copies_that_start_while_their_members_are_away_do_not_displace_th
     simulate(script, seed=seed)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(2))
 def test_a_moved_member_serves_and_its_old_host_can_return_without_a_command(seed: int) -> None:
     rng = random.Random(seed)

@@ -59,6 +59,7 @@ async def staging_of(production, directory):
     return staging
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("moved", range(3))
 def test_a_moved_pod_connects_to_all_members_before_its_name_follows(moved):
     async def script(cluster, dns):
@@ -96,6 +97,7 @@ def test_streams_that_cross_cause_no_warning_about_a_clone(monkeypatch):
     simulate_pods(script)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("moved", "stranger"), [(0, 0), (2, 2), (2, 0), (1, 1)])
 @pytest.mark.parametrize("has_replaced_a_member", [False, True])
 def test_a_pod_of_another_installation_stops_no_member(tmp_path, moved, stranger, has_replaced_a_member):

@@ -112,6 +112,7 @@ def test_a_copy_of_the_only_voter_does_not_serve_if_the_record_has_a_later_term(
     assert hosts.get(1, "stock") == "99"
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("voters", ["1", "3"])
 def test_a_member_copies_the_data_again_after_a_snapshot_of_its_running_machine(hosts, voters):
     join = ("--join", hosts.client_urls[1])

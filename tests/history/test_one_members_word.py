@@ -31,6 +31,7 @@ async def split(cluster, single, *writers) -> None:
     await asyncio.sleep(8)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("position", [0, 2], ids=["it dials", "it is dialed"])
 @pytest.mark.parametrize("writers", [0, 1, 2], ids=["no writes", "the majority writes", "both write"])
 def test_a_working_majority_outlasts_a_member_that_was_forced_while_it_was_cut_off(position, writers):
@@ -97,6 +98,7 @@ async def record_clones(confused, originals) -> None:
     await asyncio.sleep(10)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("layout", [Layout(5, 5), Layout(4, 3, voters=3)], ids=["a voter", "a spare"])
 def test_a_member_that_follows_the_leader_does_not_stop_all_other_followers(layout):
     async def script(cluster):
@@ -109,6 +111,7 @@ def test_a_member_that_follows_the_leader_does_not_stop_all_other_followers(layo
     simulate(script, layout)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("refused", [1, 2], ids=["the leader", "both others"])
 def test_a_member_that_has_recorded_clones_does_not_stop_the_majority(refused):
     async def script(cluster):
@@ -148,6 +151,7 @@ def test_a_voter_that_can_connect_only_to_the_leader_does_not_delay_a_failover()
     simulate(script, Layout(5, 5))
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("with_flag", [1, 2], ids=["the leader", "a quorum"])
 def test_data_is_compared_as_often_as_a_quorum_wants(with_flag, monkeypatch):
     checks = []

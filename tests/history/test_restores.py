@@ -30,6 +30,7 @@ def restore(hosts, number, menu, *flags):
     return hosts.cli("snapshot", "restore", hosts.directory / menu, "--name", f"n{number}", *where, *flags)
 
 
+@pytest.mark.rotated
 @pytest.mark.usefixtures("backups")
 @pytest.mark.parametrize("others", ["soup", None], ids=["another snapshot", "empty"])
 def test_a_member_with_another_first_state_is_refused(hosts, others):

@@ -18,7 +18,7 @@ from tests.kubernetes.load import PODS
 from tests.needs import missing
 from tests.support import wait_for
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.before_release
 
 MANIFEST = Path(__file__).parents[2] / "cluster/kubernetes/raftkv.yaml"
 PLACES = {

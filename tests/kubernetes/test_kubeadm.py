@@ -14,7 +14,7 @@ from tests.docs.page import ROOT, Page
 from tests.kubernetes.control_plane import install
 from tests.needs import missing
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.before_release
 
 PACKAGE = "kubernetes-node=1.34.3"
 THIS_HOST = """\

@@ -47,6 +47,7 @@ def play(cluster: LocalCluster, mode: str) -> tuple[list[int], int]:
         return tokens_in_order(client), status
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("round_number", range(ROUNDS))
 def test_a_paused_lock_holder_overwrites_data_without_a_fencing_token(cluster: LocalCluster, round_number: int) -> None:
     tokens, status = play(cluster, "unfenced")
@@ -56,6 +57,7 @@ def test_a_paused_lock_holder_overwrites_data_without_a_fencing_token(cluster: L
     assert not is_exclusive(tokens), tokens
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("round_number", range(ROUNDS))
 def test_a_fencing_token_stops_writes_of_a_paused_lock_holder(cluster: LocalCluster, round_number: int) -> None:
     tokens, status = play(cluster, "fenced")

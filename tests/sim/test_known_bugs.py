@@ -12,7 +12,7 @@ SEEDS_MAX = 60
 SEEDS_OF_RARE_MAX = 800
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("known", BUGS, ids=lambda known: f"{known.number}-{known.name}")
 def test_the_simulator_catches_a_planted_bug(known: KnownBug) -> None:
     assert hunt(known, seeds_max=SEEDS_OF_RARE_MAX if known.is_rare else SEEDS_MAX) is not None

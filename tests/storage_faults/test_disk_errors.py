@@ -63,6 +63,7 @@ def test_an_error_at_any_disk_call_stops_the_node_and_loses_no_write(tmp_path: P
         fail_driver(tmp_path / f"{call}{number}", donated, call, number)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("call", "number"), [("fdatasync", 5), ("fdatasync", 11), ("pwrite64", 6), ("pwrite64", 12)])
 def test_a_node_starts_again_after_a_disk_error_in_its_first_start(tmp_path: Path, call: str, number: int) -> None:
     require_strace()

@@ -79,6 +79,7 @@ def test_one_full_disk_does_not_stop_the_cluster(tmp_path: Path) -> None:
             cluster.start([leader])
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("folder", ["wal", "state"])
 def test_a_full_disk_of_the_log_or_the_state_alone_does_not_stop_the_cluster(tmp_path: Path, folder: str) -> None:
     """Operators often give each of them a disk of its own."""

@@ -62,6 +62,7 @@ def test_a_member_whose_disk_was_emptied_does_not_vote_again(start_cluster: Star
         cluster.start(["n2", "n3"])
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("copied_from", ["n1", "n3"])
 def test_a_member_with_an_older_copy_of_its_disk_does_not_vote_again(
     start_cluster: Start, tmp_path: Path, copied_from: str

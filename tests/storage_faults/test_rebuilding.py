@@ -51,6 +51,7 @@ def start_rebuilt(cluster: LocalCluster, name: str, old: dict[str, int]) -> None
     assert len(voters(cluster)) == 3
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("name", ["n1", "n2", "n3"])
 def test_a_member_with_a_damaged_file_returns_and_nothing_is_lost(cluster: LocalCluster, name: str) -> None:
     rng = random.Random(11)
@@ -192,6 +193,7 @@ def create_the_log(directory: Path, new: Identity) -> None:
     DataDir.open(directory, create=new).close()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("do_before_the_crash", [leave_all, move_a_part, move_all, shutil.rmtree, create_the_log])
 def test_a_rebuild_that_a_crash_has_interrupted_is_continued(
     cluster: LocalCluster, do_before_the_crash: Callable[..., None]

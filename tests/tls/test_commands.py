@@ -33,6 +33,7 @@ ANSWERED = [
 ]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("words", "told"), ANSWERED, ids=[words for words, _ in ANSWERED])
 def test_a_command_works_over_tls(site: Site, words: str, told: str) -> None:
     done = command("--endpoints", site.secure, *site.flags, *words.split())
@@ -68,6 +69,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("words", "told"), REFUSED, ids=[words for words, _ in REFUSED])
 def test_unsupported_commands_print_the_servers_reason_over_tls(site: Site, words: str, told: str) -> None:
     done = command("--endpoints", site.secure, *site.flags, *words.split())

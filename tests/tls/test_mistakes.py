@@ -36,6 +36,7 @@ MISTAKES: dict[str, tuple[Callable[[Site], str], Callable[[Site], Changes], str]
 }
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("name", MISTAKES)
 def test_calls_and_commands_give_the_reason_of_a_failed_tls_connection(site: Site, name: str) -> None:
     endpoint, changes, reason = MISTAKES[name]

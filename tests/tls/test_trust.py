@@ -31,7 +31,7 @@ def self_signed(directory: Path, key_type: str) -> Issued:
     return made
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("key_type", KEYS)
 def test_commands_and_library_accept_every_type_of_key(key_type: str, tmp_path: Path) -> None:
     own = self_signed(tmp_path, key_type)

@@ -41,6 +41,7 @@ RELEASES: Final = (
     Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7, is_interim=True),
     Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
     Release("54958688306a3f96b61778c2abbccdca0f02c2c4", cluster_version=9),
+    Release("1c5800b35dec9364649252281511200d6af65c01", cluster_version=10),
 )
 """Oldest first. To test a new release, add a line."""
 
@@ -64,8 +65,8 @@ def _only(releases: tuple[Release, ...]) -> pytest.MarkDecorator:
 
 
 def matrix(releases: tuple[Release, ...]) -> list[object]:
-    """Each change is tested with the oldest and the newest of these releases, and a release with all of them."""
-    return [pytest.param(one, marks=[pytest.mark.before_release] if one in releases[1:-1] else []) for one in releases]
+    """CI always tests the newest of these releases, and the others in rotation."""
+    return [*(pytest.param(one, marks=pytest.mark.rotated) for one in releases[:-1]), releases[-1]]
 
 
 @dataclass(frozen=True)

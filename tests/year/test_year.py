@@ -12,7 +12,7 @@ from tests.year.__main__ import changes
 from tests.year.hosts import Month, run_year
 
 
-@pytest.mark.long
+@pytest.mark.before_release
 def test_an_application_loses_no_work_in_deployments_and_kills() -> None:
     with tempfile.TemporaryDirectory() as directory:  # The path of `tmp_path` can be too long for a socket.
         months = run_year(Path(directory), jobs=1000, months=2, quota="32MB", report=print)

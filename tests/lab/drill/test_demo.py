@@ -53,7 +53,7 @@ def test_the_demo_passes_and_leaves_no_process_and_no_file(scratch: Path, consol
     assert list(scratch.iterdir()) == []
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_an_interrupted_demo_leaves_no_process_and_no_file(scratch: Path, number: signal.Signals) -> None:
     script = (

@@ -38,6 +38,7 @@ def result_of(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "faults",
     [

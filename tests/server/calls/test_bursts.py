@@ -121,17 +121,20 @@ def assert_answers_others(node: Serving) -> None:
     assert not node.strange_lines
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("path", PATHS)
 async def test_a_node_answers_during_a_thousand_simultaneous_calls(small: Serving, path: str) -> None:
     """Requests whose callers have given up must not be executed: other clients would wait for minutes."""
     await burst_at(small, path)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("path", [path for path in PATHS if path.startswith(READERS)])
 async def test_a_node_answers_during_a_thousand_simultaneous_calls_for_large_data(large: Serving, path: str) -> None:
     await burst_at(large, path)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("path", "requests"), [("/etcdserverpb.KV/Range", 1), ("/raftkv.store.Store/Batches", 10)])
 def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, path: str, requests: int) -> None:
     """Without a limit on responses that wait to be sent, one such client made a node use 16 GB."""

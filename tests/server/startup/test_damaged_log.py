@@ -78,6 +78,7 @@ def test_the_log_of_a_killed_node_has_every_acknowledged_write(servers: Servers,
     assert keys(servers, copy) == KEYS
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("missing", [1, 60, 200, 1500])
 def test_a_node_starts_on_a_log_with_a_torn_last_write(
     servers: Servers, copy: Path, log_end: int, missing: int
@@ -94,6 +95,7 @@ def test_a_node_starts_on_a_log_with_a_torn_last_write(
     assert keys(servers, copy) == found
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("size", [0, 1, 100, 4000, 1 << 20])
 def test_a_node_does_not_start_on_a_truncated_log(servers: Servers, copy: Path, size: int) -> None:
     """Log files are preallocated and a crash never shortens them, so another program has done it, and writes may be
@@ -110,6 +112,7 @@ def test_a_node_does_not_start_on_a_truncated_log(servers: Servers, copy: Path, 
     assert segment.read_bytes() == before
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("place", [0.3, 0.5, 0.7])
 @pytest.mark.parametrize("bit", [0, 7])
 def test_a_flipped_bit_in_the_log_is_reported_with_file_and_offset(
@@ -129,6 +132,7 @@ def test_a_flipped_bit_in_the_log_is_reported_with_file_and_offset(
     assert segment.read_bytes() == data
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("offset", [0, 5, 20])
 def test_a_node_does_not_start_on_a_log_with_a_damaged_beginning(servers: Servers, copy: Path, offset: int) -> None:
     segment = segment_of(copy)

@@ -74,6 +74,7 @@ def assert_intact(servers: Servers, data_dir: Path) -> None:
 # Ports
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("flag", ["--listen-client-urls", "--listen-peer-urls"])
 def test_a_node_does_not_start_on_a_port_in_use(servers: Servers, used: Path, flag: str) -> None:
     client, peer = servers.ports(2)
@@ -88,6 +89,7 @@ def test_a_node_does_not_start_on_a_port_in_use(servers: Servers, used: Path, fl
     assert_intact(servers, used)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("flag", ["--listen-client-urls", "--listen-peer-urls"])
 def test_a_node_does_not_start_on_an_address_of_another_host(servers: Servers, flag: str) -> None:
     line = servers.start(flag, "http://192.0.2.1:2379").refusal()
@@ -113,6 +115,7 @@ def test_a_data_directory_in_use_is_reported_with_its_process(servers: Servers) 
     assert owner.is_alive
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "flags",
     [
@@ -280,6 +283,7 @@ DAMAGES: dict[str, tuple[Callable[[Path], None], tuple[str, ...]]] = {
 }
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_an_invalid_data_directory_is_refused_unchanged(servers: Servers, used: Path, damage: str) -> None:
     inflict, expected = DAMAGES[damage]

@@ -124,7 +124,7 @@ def servers(tmp_path: Path):
         yield started
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("is_listed", [False, True], ids=["--voters and --join", "--initial-cluster"])
 def test_after_a_power_cut_a_member_without_data_waits_for_the_other_one(
     servers: Servers, tmp_path: Path, is_listed: bool

@@ -71,7 +71,7 @@ def names_in(directory: Path) -> list[str]:
     return sorted(os.listdir(directory))
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=lambda number: number.name)
 @pytest.mark.parametrize(("exists", "renames"), [(False, 0), (True, 3)], ids=["new directory", "while moving up"])
 def test_an_interrupted_restore_prevents_the_start_until_it_is_repeated(

@@ -24,7 +24,7 @@ PASSWORD = "ä" * 36
 """72 bytes, after which bcrypt ignores the rest."""
 
 
-@pytest.fixture(params=["installed", "3.5.1"])
+@pytest.fixture(params=["installed", pytest.param("3.5.1", marks=pytest.mark.before_release)])
 def etcd(request, tmp_path, monkeypatch):
     if request.param != "installed":
         monkeypatch.setenv("PATH", f"{programs_of(request.param)}{os.pathsep}{os.environ['PATH']}")

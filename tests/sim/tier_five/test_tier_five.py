@@ -13,6 +13,7 @@ pytestmark = pytest.mark.long
 SEEDS = sorted({*range(10), *(known.seed for known in BUGS if known.tier == 5)})
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", SEEDS)
 def test_keys_and_leases_end_on_time_across_outages(seed: int) -> None:
     assert Run(seed).run().acknowledged > 2

@@ -35,6 +35,7 @@ def play(script, members=3):
     Script(0).run()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("members", "round_trip_s"), [(3, 0.2), (5, 0.07)])
 def test_a_distant_leader_that_an_operator_has_chosen_stays_until_its_link_gets_worse(members, round_trip_s):
     async def script(network, clients, leader, far):

@@ -24,11 +24,13 @@ REGRESSIONS = {
 SEEDS = sorted({*range(30), *REGRESSIONS, *(known.seed for known in BUGS if known.tier == 4)})
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_healthy_quorum_serves_beside_members_with_lasting_faults(seed: int) -> None:
     assert Run(seed).run().acknowledged > 10
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", [0, 5])
 def test_equal_seeds_of_lasting_faults_produce_equal_runs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     first = Run(seed, trace=[]).run()

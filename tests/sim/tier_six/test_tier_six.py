@@ -13,6 +13,7 @@ pytestmark = pytest.mark.long
 SEEDS = sorted({*range(10), 129, 319, *(known.seed for known in BUGS if known.tier == 6)})
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_hiccup_causes_no_error(seed: int) -> None:
     assert Run(seed).run().acknowledged > 2

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.long
 SEEDS_PER_TEST = 10
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("block", range(6))
 def test_lost_and_copied_disks_break_no_invariant_and_the_cluster_heals(block: int) -> None:
     results = [run_seed(3, seed) for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST)]
@@ -22,6 +23,7 @@ def test_lost_and_copied_disks_break_no_invariant_and_the_cluster_heals(block: i
     assert sum(result.changes for result in results) > 0, "no member was rebuilt"
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", [1, 2])
 def test_equal_seeds_produce_equal_traces(seed: int) -> None:
     first, second = [], []
@@ -33,6 +35,7 @@ def test_equal_seeds_produce_equal_traces(seed: int) -> None:
     assert results[0] == results[1] == Run(seed).run()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", [1416, 2528])
 def test_members_with_the_real_data_continue_after_all_volumes_were_late(seed: int) -> None:
     trace = []

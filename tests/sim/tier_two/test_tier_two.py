@@ -20,6 +20,7 @@ TRACED = 20
 """A seed with crashes, snapshots and membership changes."""
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("block", range(8))
 def test_random_faults_break_no_invariant_and_the_cluster_recovers(block: int) -> None:
     for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):

@@ -50,7 +50,7 @@ def survivor() -> Iterator[Side]:
         side.close()
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("command", "exit_code", "text"),
     [

@@ -81,6 +81,7 @@ def run_with_fault(script: str, state: Path, fault: str) -> tuple[int, str]:
     return done.returncode, reported + done.stderr
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "call", [("pwrite64", 1), ("pwrite64", 9), ("pwrite64", 2), ("pwrite64", 16), ("fdatasync", 1), ("fdatasync", 5)]
 )
@@ -101,6 +102,7 @@ def test_a_kill_at_any_disk_call_loses_no_commit(tmp_path: Path, call: tuple[str
     machine.close()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("call", [1, 3, 6])
 def test_a_failed_sync_never_counts_as_a_commit(tmp_path: Path, call: int) -> None:
     """The node stops, and earlier commits are there."""
@@ -117,6 +119,7 @@ def test_a_failed_sync_never_counts_as_a_commit(tmp_path: Path, call: int) -> No
     machine.close()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("call", "index"),
     [

@@ -1,0 +1,64 @@
+"""The division of the long tests between CI and `make test-release`. A plugin of pytest.
+
+| marker | for | CI runs |
+|---|---|---|
+| none | all other tests | every case |
+| `rotated` | seeds, old releases, planted bugs and other slow variations | a quarter of each function's cases |
+| `before_release` | soaks, and tests that download other systems | nothing |
+
+The commit chooses the rotated cases, and the others get the marker `before_release`. The variable ROTATION replaces
+the commit. pytest without `-m` runs all cases.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import subprocess
+from collections import defaultdict
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+SHARE = 1 / 4
+
+
+def chosen(cases: Iterable[str], commit: str) -> set[str]:
+    """Return the IDs of the cases that CI runs for a commit: a share of each function's, and at least one."""
+    functions = defaultdict(list)
+    for case in sorted(cases, key=lambda case: hashlib.sha256(f"{commit} {case}".encode()).digest()):
+        functions[case.partition("[")[0]].append(case)
+    return {case for own in functions.values() for case in own[: max(1, round(len(own) * SHARE))]}
+
+
+def _commit_of(root: Path) -> str:
+    if not shutil.which("git"):
+        return "none"
+    found = subprocess.run(["git", "rev-parse", "HEAD"], cwd=root, capture_output=True, text=True, check=False)
+    return found.stdout[:12] if found.returncode == 0 else "none"
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "rotated: CI runs a share of these cases, chosen by the commit; implies `long`")
+    config.addinivalue_line("markers", "before_release: left to `make test-release`; implies `long`")
+    # The workers of a parallel run inherit the variable, so they agree even if HEAD moves.
+    os.environ["ROTATION"] = os.environ.get("ROTATION", "")[:12] or _commit_of(config.rootpath)
+
+
+def pytest_report_header() -> str:
+    return f"rotated cases: ROTATION={os.environ['ROTATION']}"
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.get_closest_marker("rotated") or item.get_closest_marker("before_release"):
+        item.add_marker(pytest.mark.long)
+
+
+@pytest.hookimpl(tryfirst=True)  # Before `-m` selects.
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    in_ci = (item for item in items if not item.get_closest_marker("before_release"))
+    rotated = {item.nodeid: item for item in in_ci if item.get_closest_marker("rotated")}
+    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"]):
+        rotated[case].add_marker(pytest.mark.before_release)
