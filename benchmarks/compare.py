@@ -1,16 +1,15 @@
-"""Compare this build with the last release, and name each figure that is worse.
+"""Compare this build with the last release, and name each figure that is worse or undecided.
 
-Both get today's benchmarks, in turns. The release runs with its own client.
+Both get today's benchmarks, in pairs of runs. The release runs with its own client.
 """
 
 from __future__ import annotations
 
 import signal
-import statistics
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 import click
@@ -20,15 +19,26 @@ from benchmarks.figures.parts import ZONES, NoResult, check_host, each, run
 from benchmarks.figures.tables import STEADY, Json, spread
 from benchmarks.harness.release import LAST_RELEASE, release_environment
 from benchmarks.harness.runner import Result, benchmark, option
-from benchmarks.harness.systems import note, turns
+from benchmarks.harness.systems import note
+from benchmarks.harness.verdicts import SAME_BELOW, Ratio, Verdict, of_counts
 from benchmarks.hiccups.rows import ROWS
 from benchmarks.soak.report import TITLES
 
 SIDES: Final = ("raftkv", "release")
-DIFFERENCE_MIN: Final = 0.05
+PAIRS_MAX: Final = 15
 RUN_S_MAX: Final = 600.0
-RATE: Final = "calls per second"
+RATE: Final = "per second"
 """More is better for the figures whose title ends with this, and less for all others."""
+ERRORS: Final = {"failed": "failed calls", "ended": "ended waiters", "in_flight": "calls in flight"}
+COUNTS: Final = (*ERRORS.values(), TITLES["refused"], TITLES["errors"])
+"""The endings of the titles of figures that count errors."""
+JOBS: Final = {
+    "jobs/s from a backlog": f"backlog: jobs {RATE}",
+    "ms of processor per job from a backlog": "backlog: ms of processor per job",
+    "ms until such a job begins": "idle workers: ms until a job begins",
+    "turns/s of a lock": f"contended lock: turns {RATE}",
+    "ms of processor per turn of a lock": "contended lock: ms of processor per turn",
+}
 
 Samples = Iterator[tuple[str, float]]
 
@@ -36,8 +46,7 @@ Samples = Iterator[tuple[str, float]]
 def _hiccups(result: Json) -> Samples:
     for cell in result["cells"]:
         if "failure" not in cell:
-            yield f"{ROWS[cell['row']].title}: failed calls", cell["failed"]
-            yield f"{ROWS[cell['row']].title}: ended waiters", cell["ended"]
+            yield from ((f"{ROWS[cell['row']].title}: {title}", cell[name]) for name, title in ERRORS.items())
 
 
 def _outages(result: Json) -> Samples:
@@ -51,8 +60,12 @@ def _steady(result: Json) -> Samples:
 
 def _workers(result: Json) -> Samples:
     (rows,) = result["processes"].values()
-    titles = {"per_s": RATE, "p99_ms": "p99 in ms", "client_us": "client, µs"}
+    titles = {"per_s": f"calls {RATE}", "p99_ms": "p99 in ms", "client_us": "client, µs"}
     return ((f"{call}: {titles[name]}", row[name]) for call, row in rows.items() for name in titles if name in row)
+
+
+def _jobs(result: Json) -> Samples:
+    return ((title, result["raftkv"][name]) for name, title in JOBS.items())
 
 
 def _sustained(result: Json) -> Samples:
@@ -65,7 +78,7 @@ class Part:
     """A benchmark with its arguments.
 
     Attributes:
-        runs: of each side, in the full and in the short comparison.
+        pairs: of runs before the first verdict, in the full and in the short comparison.
         has_columns: one run measures both sides.
     """
 
@@ -73,7 +86,7 @@ class Part:
     common: str
     full: str
     short: str
-    runs: tuple[int, int] = (5, 3)
+    pairs: tuple[int, int] = (5, 3)
     has_columns: bool = False
 
     def command(self, *, is_short: bool) -> str:
@@ -86,21 +99,21 @@ PARTS: Final = {
         "hiccups --column=raftkv --column=release",
         "",
         each("--row", "pause-leader pause-two disk-follower disk-all gap-all restart"),
-        runs=(2, 1),
+        pairs=(2, 1),
         has_columns=True,
     ),
     "outages": Part(
         _outages,
-        "failover --brief --load=idle " + each("--fault", "kill sigstop cut-peers"),
-        "--rounds=3 " + each("--fault", "sigterm disk-stall"),
-        "--rounds=4",
-        runs=(2, 1),
+        "failover --brief --load=idle --rounds=1 " + each("--fault", "kill sigstop cut-peers"),
+        each("--fault", "sigterm disk-stall"),
+        "",
     ),
     "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2"),
     "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2"),
     "workers": Part(
         _workers, "ordinary.workers --repeats=1", "--seconds=1.5", "--seconds=1 " + each("--call", "get put lock")
     ),
+    "jobs": Part(_jobs, f"job_queue {each('--many', 'backlog idle lock')}", "--seconds=2", "--seconds=1"),
     "sustained": Part(
         _sustained,
         "soak --operation=put",
@@ -110,27 +123,44 @@ PARTS: Final = {
 }
 
 
-def verdict(title: str, ours: Sequence[float], theirs: Sequence[float]) -> str:
-    """Two sides differ if their ranges do not overlap, and their medians are more than `DIFFERENCE_MIN` apart."""
-    if not ours or not theirs:
-        return "MISSING"
-    difference = statistics.median(ours) - statistics.median(theirs)
-    overlap = min(ours) <= max(theirs) and min(theirs) <= max(ours)
-    if overlap or abs(difference) <= DIFFERENCE_MIN * statistics.median(theirs):
-        return ""
-    return "better" if (difference > 0) == title.endswith(RATE) else "WORSE"
+@dataclass
+class Figure:
+    """The runs of one figure. `pairs` has only those in which both sides have measured it."""
+
+    title: str
+    pairs: list[tuple[float, float]] = field(default_factory=list)
+
+    @property
+    def costs(self) -> list[tuple[float, float]]:
+        return [(theirs, ours) for ours, theirs in self.pairs] if self.title.endswith(RATE) else self.pairs
+
+    @property
+    def ratio(self) -> Ratio | None:
+        has_ratio = self.pairs and not self.title.endswith(COUNTS) and all(map(all, self.pairs))
+        return Ratio.of(self.costs) if has_ratio else None
+
+    @property
+    def verdict(self) -> Verdict:
+        if not self.pairs:
+            return Verdict.MISSING
+        return of_counts(self.costs) if self.ratio is None else self.ratio.verdict
+
+    @property
+    def needs_runs(self) -> bool:
+        """More runs narrow an interval, but never separate two ranges."""
+        return self.ratio is not None and self.verdict is Verdict.UNDECIDED
 
 
 def _by_side(result: Json) -> dict[str, Json]:
     return {side: {"cells": [cell for cell in result["cells"] if cell["system"] == side]} for side in SIDES}
 
 
-def measure(name: str, release: Mapping[str, str], runs: int | None, *, is_short: bool) -> tuple[list[Json], list[str]]:
-    """Return the rows of a part, and its failures. A check that the release fails is none."""
+def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: bool) -> tuple[Json, list[str]]:
+    """Return each side's value by title, and the failures. A check that the release fails is none."""
     part, failures = PARTS[name], []
-    samples: dict[str, dict[str, list[float]]] = defaultdict(lambda: {side: [] for side in SIDES})
-    for turn, side in turns(SIDES[:1] if part.has_columns else SIDES, runs or part.runs[is_short]):
-        label = f"{name}, run {turn + 1} of {side}"
+    values: dict[str, dict[str, float]] = defaultdict(dict)
+    for side in SIDES[:1] if part.has_columns else SIDES[:: 1 if number % 2 else -1]:
+        label = f"{name}, run {number} of {side}"
         try:
             result = run(part.command(is_short=is_short), RUN_S_MAX, release if side == "release" else None)
         except NoResult as error:
@@ -141,50 +171,76 @@ def measure(name: str, release: Mapping[str, str], runs: int | None, *, is_short
             failures.append(f"{label}: a check of the benchmark has failed")
         for whose, own in (_by_side(result) if part.has_columns else {side: result}).items():
             for title, value in part.read(own):
-                samples[f"{name}: {title}"][whose].append(value)
-    return [
-        {"title": title, "verdict": verdict(title, *both.values())} | both for title, both in samples.items()
-    ], failures
+                values[f"{name}: {title}"][whose] = value
+    return values, failures
 
 
-def report(rows: Sequence[Json], failures: Sequence[str]) -> Result:
+def measure(
+    name: str, release: Mapping[str, str], runs: int | None, *, is_short: bool
+) -> tuple[list[Figure], list[str]]:
+    """Return the figures of a part, and its failures. Without `runs`, the full comparison repeats undecided parts."""
+    figures: dict[str, Figure] = {}
+    failures, least = [], runs or PARTS[name].pairs[is_short]
+    for number in range(1, (least if runs or is_short else PAIRS_MAX) + 1):
+        values, failed = _run_pair(name, number, release, is_short=is_short)
+        failures += failed
+        for title, sides in values.items():
+            figure = figures.setdefault(title, Figure(title))
+            if len(sides) == len(SIDES):
+                figure.pairs.append((sides["raftkv"], sides["release"]))
+        if number >= least and not any(figure.needs_runs for figure in figures.values()):
+            break
+    return list(figures.values()), failures
+
+
+def report(figures: Sequence[Figure], failures: Sequence[str]) -> Result:
+    def row(figure: Figure) -> Json:
+        sides = {side: [pair[place] for pair in figure.pairs] for place, side in enumerate(SIDES)}
+        return {"title": figure.title, "verdict": figure.verdict, "ratio": str(figure.ratio or "")} | sides
+
     def line(row: Json) -> str:
-        return layout(row["title"], *(spread(row[side]) for side in SIDES), row["verdict"]).rstrip()
+        return layout(row["title"], *(spread(row[side]) for side in SIDES), row["ratio"], row["verdict"]).rstrip()
 
-    layout = "{:<64}{:>24}{:>24}  {}".format
-    bad = [line(row) for row in rows if row["verdict"].isupper()] + [f"FAILED {text}" for text in failures]
-    lines = [layout("median (least-most)", "this build", f"release {LAST_RELEASE}", ""), *map(line, rows), ""]
-    lines += ["Worse beyond its spread, or not measured:", *bad] if bad else ["Nothing is worse beyond its spread."]
+    layout, rows = "{:<64}{:>24}{:>24}{:>20}  {}".format, list(map(row, figures))
+    undecided = [line(row) for row in rows if row["verdict"] is Verdict.UNDECIDED]
+    bad = [line(row) for row in rows if row["verdict"] in (Verdict.WORSE, Verdict.MISSING)]
+    bad += [f"FAILED {text}" for text in failures]
+    heading = layout("median (least-most)", "this build", f"release {LAST_RELEASE}", "cost to release", "")
+    lines = [heading.rstrip(), *map(line, rows), ""]
+    lines += ["Undecided, so these might be worse:", *undecided] if undecided else []
+    lines += ["Worse, or not measured:", *bad] if bad else []
+    lines += [] if undecided or bad else [f"Nothing is worse by {SAME_BELOW - 1:.0%} or more."]
     return Result({"release": str(LAST_RELEASE), "rows": rows, "failures": failures}, lines, is_good=not bad)
 
 
 @benchmark("compare")
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)))
-@option("--short", "is_short", is_flag=True, help="Use fewer rows and shorter runs, in about a third of the time.")
-@option("--runs", type=click.IntRange(1), help="Runs of each part and side.  [default: up to 5, or 3 with --short]")
+@option("--short", "is_short", is_flag=True, help="Use fewer rows and three short pairs. Much stays undecided.")
+@option("--runs", type=click.IntRange(1), help=f"Pairs of runs of each part.  [default: as needed, up to {PAIRS_MAX}]")
 def main(names: Sequence[str], is_short: bool, runs: int | None) -> Result:
     """Compare this build with the last release, in all parts or in the named ones. The host should be quiet.
 
-    A figure is worse if each of its runs is worse than each of the release, and its median by more than 5 %. The exit
-    status is then 1. With three runs, chance can do this to one figure in twenty, so repeat its part with more runs.
+    Each figure gets the ratio of its costs, with an interval. It is worse if the interval lies above 1, the same if the
+    interval ends below 1.2, and otherwise undecided. A worse figure makes the exit status 1. Chance does this to one or
+    two figures in a hundred, so repeat its part.
 
     \b
     python -m benchmarks.compare
     python -m benchmarks.compare --short
-    python -m benchmarks.compare workers steady --runs 7
+    python -m benchmarks.compare workers steady --runs 20
     """  # noqa: D301 - click reads the \b
     names = list(dict.fromkeys(names or PARTS))
     check_host([name for name in names if name != "workers"])  # Here, the workers need no Redis.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
-    began, rows, failures = time.monotonic(), [], []
+    began, figures, failures = time.monotonic(), [], []
     with release_environment() as release:
         for name in names:
             found, failed = measure(name, release, runs, is_short=is_short)
             note("\n".join([f"=== {name}, after {time.monotonic() - began:.0f} s", *report(found, failed).lines]))
-            rows += found
+            figures += found
             failures += failed
-    return report(rows, failures)
+    return report(figures, failures)
 
 
 if __name__ == "__main__":

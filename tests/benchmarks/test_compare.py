@@ -1,5 +1,6 @@
 """The comparison with the last release, with invented results."""
 
+import random
 import subprocess
 import sys
 
@@ -15,43 +16,85 @@ from tests.versions.releases import ROOT
 @pytest.mark.parametrize(
     ("title", "ours", "theirs", "verdict"),
     [
-        ("ms", [13, 14], [10, 12], "WORSE"),
-        ("ms", [10, 12], [13, 14], "better"),
-        ("ms", [11, 20, 20], [10, 12], ""),
-        ("ms", [102, 103], [100, 101], ""),
-        (TITLES["per_s"], [10, 12], [13, 14], "WORSE"),
+        ("ms", [13, 26, 40], [10, 20, 30], "WORSE"),
+        ("ms", [10, 20, 30], [13, 26, 40], "better"),
+        ("ms", [101, 199, 303], [100, 200, 300], "same"),
+        ("ms", [11, 20, 20], [10, 12, 11], "undecided"),
+        ("ms", [20], [10], "undecided"),
+        (TITLES["per_s"], [10, 20, 30], [13, 26, 40], "WORSE"),
+        (TITLES["per_s"], [0, 0], [13, 26], "WORSE"),
+        (TITLES["errors"], [3, 9], [1, 2], "WORSE"),
         ("failed calls", [1], [0], "WORSE"),
-        ("failed calls", [0], [0], ""),
-        ("ms", [], [1], "MISSING"),
+        ("failed calls", [0], [0], "same"),
+        ("calls in flight", [3, 0, 4], [0, 0, 0], "undecided"),
+        ("ms", [], [], "MISSING"),
     ],
 )
-def test_a_figure_differs_only_beyond_its_spread(title, ours, theirs, verdict):
-    assert compare.verdict(title, ours, theirs) == verdict
+def test_the_verdict_on_a_figure_follows_from_its_pairs(title, ours, theirs, verdict):
+    assert compare.Figure(title, list(zip(ours, theirs, strict=True))).verdict == verdict
 
 
-def test_the_report_ends_with_worse_rows_and_failed_runs(monkeypatch):
-    outages_ms = {"build": [90, 80], "release": [20]}
-
+def invent_outages(monkeypatch, outage_ms):
     def run(_command, _limit_s, environment):
-        if not (left := outages_ms["release" if environment else "build"]):
-            raise NoResult("crashed")
-        rounds = [{"fault": "kill", "outage_ms": left.pop()}]
+        rounds = [{"fault": "kill", "outage_ms": outage_ms("release" if environment else "build")}]
         return {"rounds": rounds, "status": 0, "took_s": 1, "versions": {"raftkv": "1"}}
 
     monkeypatch.setattr(compare, "run", run)
+    monkeypatch.setattr(compare, "note", lambda _: None)
 
-    result = compare.report(*compare.measure("outages", {"PYTHONPATH": "release"}, 2, is_short=True))
+
+def noisy_figures(monkeypatch, slowdown, noise, trials=300):
+    rng = random.Random(1)
+    invent_outages(monkeypatch, lambda side: (slowdown if side == "build" else 1) * rng.lognormvariate(3, noise))
+    return [compare.measure("outages", {"PYTHONPATH": "release"}, None, is_short=False)[0][0] for _ in range(trials)]
+
+
+@pytest.mark.parametrize("noise", [0.05, 0.1, 0.15])
+def test_a_slowdown_of_30_percent_is_named_in_nine_of_ten_trials(monkeypatch, noise):
+    verdicts = [figure.verdict for figure in noisy_figures(monkeypatch, 1.3, noise)]
+
+    assert verdicts.count("WORSE") >= 0.9 * len(verdicts)
+
+
+def test_equal_builds_are_rarely_called_worse(monkeypatch):
+    verdicts = [figure.verdict for figure in noisy_figures(monkeypatch, 1.0, 0.15)]
+
+    assert verdicts.count("WORSE") <= 0.05 * len(verdicts)
+
+
+def test_a_slowdown_within_much_noise_stays_undecided_after_all_pairs(monkeypatch):
+    figures = noisy_figures(monkeypatch, 1.3, 1.0, trials=100)
+    undecided = [figure for figure in figures if figure.verdict == "undecided"]
+
+    assert len(undecided) >= 80
+    assert {len(figure.pairs) for figure in undecided} == {compare.PAIRS_MAX}
+    assert compare.report(undecided[:1], []).lines[-2] == "Undecided, so these might be worse:"
+
+
+def test_the_report_ends_with_worse_rows_and_failed_runs(monkeypatch):
+    outages_ms = {"build": [90, 81, 80], "release": [20, 20]}
+
+    def outage_ms(side):
+        if not outages_ms[side]:
+            raise NoResult("crashed")
+        return outages_ms[side].pop()
+
+    invent_outages(monkeypatch, outage_ms)
+
+    result = compare.report(*compare.measure("outages", {"PYTHONPATH": "release"}, 3, is_short=True))
 
     assert not result.is_good
     assert [" ".join(line.split()) for line in result.lines[-2:]] == [
-        "outages: kill -9: ms 85 (80-90) 20 WORSE",
-        "FAILED outages, run 2 of release: crashed",
+        "outages: kill -9: ms 81 (80-81) 20 4.02 (3.30-4.90) WORSE",
+        "FAILED outages, run 3 of release: crashed",
     ]
 
 
 @pytest.mark.long
 def test_todays_benchmarks_can_be_imported_with_the_last_release():
-    names = "hiccups.play failover.__main__ soak.__main__ ordinary.steady ordinary.workers ordinary.counted_node"
+    names = (
+        "hiccups.play failover.__main__ soak.__main__ ordinary.steady ordinary.workers ordinary.counted_node job_queue"
+    )
     program = "".join(f"import benchmarks.{name}; " for name in names.split()) + "import raftkv; print(raftkv.__file__)"
 
     with release_environment() as environment:

@@ -1,0 +1,63 @@
+"""Decides from pairs of runs whether a figure is worse than in the last release, the same, or not known yet."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+SAME_BELOW: Final = 1.2
+STUDENT_99: Final = (31.821, 6.965, 4.541, 3.747, 3.365, 3.143, 2.998, 2.896, 2.821, 2.764, 2.718, 2.681, 2.650, 2.624)
+"""The 99th percentile of Student's t, from one degree of freedom on. For more pairs, the last one is a little wide."""
+
+Pairs = Sequence[tuple[float, float]]
+"""The figure of this build and that of the release, from runs that followed each other."""
+
+
+class Verdict(StrEnum):
+    BETTER = "better"
+    SAME = "same"
+    UNDECIDED = "undecided"
+    WORSE = "WORSE"
+    MISSING = "MISSING"
+
+
+class Ratio(NamedTuple):
+    """The cost in this build divided by that in the release, with its bounds. Each bound holds with 99 %."""
+
+    mean: float
+    least: float
+    most: float
+
+    @classmethod
+    def of(cls, costs: Pairs) -> Ratio:
+        """Both runs of a pair meet the host at about the same speed, so their ratio varies less than they do."""
+        logarithms = [math.log(ours / theirs) for ours, theirs in costs]
+        mean, count = statistics.fmean(logarithms), len(logarithms)
+        if count == 1:
+            return cls(math.exp(mean), 0.0, math.inf)
+        width = STUDENT_99[min(count - 2, len(STUDENT_99) - 1)] * statistics.stdev(logarithms) / math.sqrt(count)
+        return cls(math.exp(mean), math.exp(mean - width), math.exp(mean + width))
+
+    @property
+    def verdict(self) -> Verdict:
+        if self.least > 1:
+            return Verdict.WORSE
+        if self.most < 1:
+            return Verdict.BETTER
+        return Verdict.SAME if self.most < SAME_BELOW else Verdict.UNDECIDED
+
+    def __str__(self) -> str:
+        return f"{self.mean:.2f} ({self.least:.2f}-{self.most:.2f})"
+
+
+def of_counts(costs: Pairs) -> Verdict:
+    """Counts of errors are mostly 0, and have no ratio. They differ if their ranges do not overlap."""
+    ours, theirs = zip(*costs, strict=True)
+    if min(ours) > max(theirs):
+        return Verdict.WORSE
+    if max(ours) < min(theirs):
+        return Verdict.BETTER
+    return Verdict.UNDECIDED if statistics.median(ours) > statistics.median(theirs) else Verdict.SAME
