@@ -8,11 +8,13 @@ from collections import defaultdict
 from typing import Any
 
 from raftkv.node.health import leader_link, round_trips
+from raftkv.node.health.former_leaders import FormerLeaders
 from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.leader_link import LeaderLink
 from raftkv.node.health.serving import Trouble
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.load import Load
+from raftkv.node.pacing import SnapshotWaits
 from raftkv.node.snapshots import SnapshotSender
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.profiles import Profiles
@@ -79,3 +81,18 @@ def a_voter_waits_for_the_snapshot_of_a_spare(plant: Planter) -> None:
             await original(self, *arguments)
 
     plant(SnapshotSender, "_send", send)
+
+
+@bug(0, tier=4, seed=130, is_rare=True)
+def a_replaced_leader_keeps_its_full_link(plant: Planter) -> None:
+    plant(FormerLeaders, "replaced", nothing)
+
+
+@bug(0, tier=4, seed=47)
+def writes_wait_for_a_slow_follower(plant: Planter) -> None:
+    plant(Load, "_unhelped", lambda _: set())
+
+
+@bug(0, tier=4, seed=48)
+def writes_do_not_slow_down_for_a_snapshot(plant: Planter) -> None:
+    plant(SnapshotWaits, "began", nothing)

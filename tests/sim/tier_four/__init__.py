@@ -7,5 +7,6 @@
 A seed chooses a quorum of healthy voters. The other voters and the spares get faults that last, and often the first
 leader is among them. Unlike in tier three, nodes have the default timeouts, run their watchdogs, and measure their links.
 
-Computing takes no virtual time, so no node is ever saturated. `benchmarks.failover` measures rates with real processes.
+Computing takes no virtual time, except for applying entries in the seeds with `floods`. `benchmarks.failover` measures
+rates with real processes.
 """

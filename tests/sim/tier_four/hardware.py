@@ -16,6 +16,7 @@ from typing import Any
 from unittest.mock import patch
 
 from raftkv.node.health import watchdogs
+from raftkv.node.pacing import Pacer
 from raftkv.server import Server
 from raftkv.storage import WalOptions, wal
 from raftkv.transport import transport
@@ -56,6 +57,7 @@ class Hardware:
         self.round_trip_s = 0.0
         self.sync_s = 0.002
         self.job_s = 0.001
+        self.apply_bytes_per_s = math.inf
         self.log_hangs_until = self.state_hangs_until = 0.0
         self.free_bytes = DISK_BYTES // 2
         self.clock_ahead_s = 0.0
@@ -215,12 +217,22 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
             space.free_bytes = network.here.free_bytes
             network.call_later(watchdogs.LOOK_S, look_at_space, space)
 
+    count_applied = Pacer.applied
+
+    def applied(pacer: Pacer, size_bytes: int, _took_s: float) -> None:
+        """A job runs at one moment, so the time for its entries delays the next one."""
+        here = network.here
+        if took_s := size_bytes / here.apply_bytes_per_s:
+            here.state_hangs_until = max(here.state_hangs_until, network.time()) + took_s
+        count_applied(pacer, size_bytes, took_s)
+
     replaced = [
         # The first three are the originals, which `faked` replaces.
         (Server, "_open_monitor", Server._open_monitor),
         (Pace, "_ping", Pace._ping),
         (transport, "DIAL_WAIT_MAX_S", transport.DIAL_WAIT_MAX_S),
         (watchdogs.DiskSpace, "start", look_at_space),
+        (Pacer, "applied", applied),
         (wal, "WalOptions", lambda: WalOptions(segment_bytes=256 << 10)),
         (time, "time", wall_s),
         (time, "process_time", lambda: 0.0),

@@ -14,6 +14,7 @@ from raftkv.version import CLUSTER_VERSION
 from tests.sim.checkers import Violation
 from tests.sim.tier_four.clients import LEASE_TTL_S, Clients
 from tests.sim.tier_four.faults import DEATHS, KINDS, Faults
+from tests.sim.tier_four.floods import Flood
 from tests.sim.tier_four.hardware import ShapedNetwork, on_hardware
 from tests.sim.tier_three import run as tier_three
 from tests.sim.tier_three.cluster import LOOK_S, Layout
@@ -28,6 +29,9 @@ FAR_EVERY = 10
 """One in so many seeds has a failover beside a distant member, if it can. By chance, this would hardly ever happen."""
 CUT_EVERY = 10
 """In one of so many seeds, the sick members are cut off, some of them as the leader and with other flags."""
+FLOOD_EVERY = 100
+FLOODS = {47: Flood.beside_a_slow_follower, 48: Flood.beside_a_returning_follower}
+"""The seeds with these remainders have a flood of writes instead of other faults."""
 ADAPT_S = 11.0
 """Time in which the members have measured the longest round trip three times."""
 RETURN_S = 3.0
@@ -66,6 +70,10 @@ class Run(tier_three.Run):
         healthy, value_bytes = rng.sample(candidates, len(voters) // 2 + 1), rng.choice((100, 5000, 50_000))
         self._say(f"healthy: {', '.join(host.name for host in healthy)}; values of {value_bytes} bytes")
         clients = self._clients = Clients(cluster, list(healthy), value_bytes)
+        if (flood := FLOODS.get(self.seed % FLOOD_EVERY)) is not None:
+            follower = next(host for host in voters if host is not leader)
+            await self._strike(flood.__name__, lambda: clients.spawn(flood(Flood(cluster, clients, rng), follower)))
+            return
         faults = self._faults = Faults(cluster, clients, rng)
         plan = self._plan(rng, [host for host in cluster.hosts if host not in healthy], leader)
         spares = [host for host in cluster.hosts if host not in voters]
