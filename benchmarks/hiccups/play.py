@@ -22,7 +22,7 @@ import raftkv
 import raftkv.aio
 from benchmarks.failover.go_client import go_client
 from benchmarks.hiccups import clients
-from benchmarks.hiccups.balancer import balancer
+from benchmarks.hiccups.balancer import balancers
 from benchmarks.hiccups.clients import DEADLINE_S, TTL_S, WAITERS, Wait
 from benchmarks.hiccups.rows import ROWS, STEP_S, Deployment, Stop
 from raftkv.errors import RaftkvError
@@ -39,6 +39,8 @@ MOVER_PUTS_BEFORE: Final = 33
 """One more than `leader_search.WRITES_BEFORE`, which the client of a release might lack."""
 MOVER_PER_S: Final = 30
 """Puts of the client that follows the leader: enough for another move within `AFTER_S`."""
+LAG_S_MAX: Final = 0.1
+"""After a longer turn of the clients' event loop, the longest call is not reported, because it would measure that loop."""
 PROXY_PORT: Final = 23790
 _STOPPED: Final = re.compile(r"connection|EOF|closing|closed|stopp|shutting down|goaway|cancel", re.IGNORECASE)
 
@@ -69,8 +71,9 @@ class Round:
         self._stack.callback(log.removeFilter, self._count_move)
         cluster = self._deployment.cluster
         ways = {"all": cluster.endpoints(0)}
-        for place, member in enumerate(cluster.members):
-            ways[f"via {member.name}"] = [await self._enter(balancer(self._deployment, place))]
+        self._deployment.route()
+        addresses = await self._enter(balancers(self._deployment.endpoints_file))
+        ways |= {f"via {member.name}": [address] for member, address in zip(cluster.members, addresses, strict=True)}
         await self._add_mover(ways["all"])
         await asyncio.gather(*(self._connect(way, ways[way], port) for port, way in enumerate(ways, PROXY_PORT)))
         await asyncio.gather(self._compact_behind_waiters(), asyncio.sleep(BEFORE_S - CALLS_BEFORE_S))
@@ -79,19 +82,21 @@ class Round:
             writer.start(rate)
             await asyncio.sleep(CALLS_BEFORE_S / len(self._writers))
         clock, began = time.strftime("%T"), time.monotonic()
+        lag = asyncio.create_task(_until_loop_lags())
         try:
             await asyncio.to_thread(ROWS[self._name].happen, self._deployment)
             lasted_s = time.monotonic() - began
             await asyncio.sleep(AFTER_S)
         finally:
             await asyncio.gather(*(writer.stop() for writer, _ in self._writers))
+            has_lagged = not lag.cancel()
         await self._release_waiters()
         return {
             **{kind: errors.total() for kind, errors in self._errors.items()},
             "calls": sum(writer.acknowledged + writer.errors.total() for writer, _ in self._writers),
             "waiters": len(self._waiters),
             "moves": self._moves,
-            "longest_s": round(self._longest_s, 2),
+            "longest_s": None if has_lagged else round(self._longest_s, 2),
             "lasted_s": round(lasted_s, 2),
             "began": clock,
             "leader": leader.name,
@@ -119,7 +124,7 @@ class Round:
         go = await self._enter(go_client(endpoints, port))
         client = await self._enter(raftkv.aio.connect(endpoints, timeout=DEADLINE_S))
         blocking = raftkv.connect(endpoints, timeout=DEADLINE_S)
-        self._stack.push_async_callback(asyncio.to_thread, blocking.close)  # The balancers need this thread.
+        self._stack.push_async_callback(asyncio.to_thread, blocking.close)
         calls: dict[str, tuple[Call, int]] = {
             "go": (partial(clients.go_call, go), 4 * len(endpoints)),
             "json": (partial(clients.json_call, endpoints), 2),
@@ -172,6 +177,14 @@ class Round:
             error = f"still waits {DEADLINE_S:g} s after its release" if task.cancel() else task.result()
             if error or task in early:
                 self._errors["ended"][f"{title}: {error or 'went on before its release'}"] += 1
+
+
+async def _until_loop_lags() -> None:
+    took_s = 0.0
+    while took_s < 2 * LAG_S_MAX:
+        began = time.monotonic()
+        await asyncio.sleep(LAG_S_MAX)
+        took_s = time.monotonic() - began
 
 
 async def _outcome(waiter: Callable[[Wait], Awaitable[str | None]], wait: Wait) -> str | None:

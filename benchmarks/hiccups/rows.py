@@ -19,6 +19,7 @@ from typing import Final, Literal
 
 from benchmarks.failover.faults import lacks_program
 from benchmarks.failover.minority_cluster import Cluster, Member
+from benchmarks.hiccups.balancer import publish
 from raftkv.pb import paths
 from tests.rigs.hosts import Host
 from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
@@ -54,7 +55,7 @@ class Deployment:
         self.cluster = Cluster(system, hosts[1:] if layout == "pair" else hosts, directory)
         self.members = self.cluster.members
         self.stops: list[Stop] = []
-        self.restarting: Member | None = None
+        self.endpoints_file = directory / "endpoints.json"
         self._dns = {member.name: member.host.address for member in self.members}
         if layout == "pair":
             (record := directory / "record").mkdir()
@@ -87,7 +88,7 @@ class Deployment:
 
     def restart(self, member: Member, *, moves: bool = False) -> None:
         """Restart a member as a deployment tool does, which only waits for /readyz."""
-        self.restarting = member
+        self.route(without=member)
         self.stops.append(stop := Stop(time.monotonic()))
         member.send(signal.SIGTERM)
         wait_for(lambda: member.pid is None, f"the end of {member.name}", timeout_s=STEP_S)
@@ -96,7 +97,11 @@ class Deployment:
             self._move(member)
         member.start()
         wait_for(partial(_is_ready, member), f"/readyz of {member.name}", timeout_s=STEP_S)
-        self.restarting = None
+        self.route()
+
+    def route(self, *, without: Member | None = None) -> None:
+        """Set the members to which the balancers send new connections."""
+        publish(self.endpoints_file, [None if one is without else one.endpoint for one in self.members])
 
     def _move(self, member: Member) -> None:
         member.host = replace(member.host, address=f"{member.host.address}0")
