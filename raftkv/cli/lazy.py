@@ -143,7 +143,9 @@ def takes(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callab
 
 
 class LazyGroup(_Shared, click.Group):
-    """A command group that imports a subcommand only when it is used. `sections` groups the names in --help."""
+    """A command group that imports a subcommand only when it is used. `sections` groups the names in --help.
+    Without a subcommand, it runs `default`, or else shows its help.
+    """
 
     def __init__(
         self,
@@ -152,10 +154,12 @@ class LazyGroup(_Shared, click.Group):
         sections: Mapping[str, Sequence[str]] = MappingProxyType({}),
         examples: str = "",
         shared_options: Sequence[click.Option] = (),
+        default: str = "",
         **kwargs: Any,
     ) -> None:
         kwargs |= {"invoke_without_command": True, "callback": show_help_if_alone}
         super().__init__(*args, **kwargs)
+        self.default = default
         self.lazy = dict(lazy)
         self.sections = sections
         self.examples = examples
@@ -172,6 +176,11 @@ class LazyGroup(_Shared, click.Group):
 
         return define
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if self.default and not ctx.resilient_parsing and first_argument(args, self.get_params(ctx)) == len(args):
+            args = args if set(args) & set(ctx.help_option_names) else [self.default, *args]
+        return super().parse_args(ctx, args)
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.lazy)
 
@@ -187,6 +196,7 @@ class LazyGroup(_Shared, click.Group):
             return super().resolve_command(ctx, args)
         matching = [known for known in self.lazy if known.startswith(name)] if name else []
         meant = [known for known in matching if not self.lazy[known].is_hidden] or matching
+        meant = [known for known in meant if known not in {f"{other}s" for other in meant}]  # `loc` means `lock`.
         if len(meant) == 1:  # A command can be abbreviated, as in etcdctl, such as `compact` for `compaction`.
             return super().resolve_command(ctx, [meant[0], *rest])
         if meant:

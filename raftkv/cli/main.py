@@ -27,6 +27,7 @@ COMMANDS = {
     "compaction": Lazy("etcdctl.kv", "compaction", "Delete old versions of all keys before a revision."),
     "lease": Lazy("etcdctl.lease", "lease", "Manage leases. When a lease expires, its keys are deleted."),
     "lock": Lazy("etcdctl.lock", "lock", "Hold a distributed lock while a command runs."),
+    "locks": Lazy("locks", "locks", "List locks, semaphores and elections, or free a holder."),
     "elect": Lazy("etcdctl.elect", "elect", "Take part in an election among clients, or show its leaders."),
     "watch": Lazy("etcdctl.watch", "watch", "Show changes of keys as they happen."),
     "queue": Lazy("queue", "queue", "Manage the jobs of kv.queue, and show the schedules of kv.every."),
@@ -80,7 +81,7 @@ COMMANDS = {
 
 SECTIONS = {
     "Commands to start": "demo serve cluster version completion",
-    "Commands to use the store": "put get del ls txn watch history revert lease lock elect queue",
+    "Commands to use the store": "put get del ls txn watch history revert lease lock locks elect queue",
     "Commands to operate a cluster": "doctor member cluster-size tie-breaker move-leader backup snapshot data compaction "
     "defrag alarm auth user role cert migrate make-mirror downgrade",
     "Commands to look inside": "top why endpoint check drill",

@@ -5,11 +5,11 @@ from __future__ import annotations
 import base64
 import json
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict
-from datetime import datetime, timedelta
+from datetime import timedelta
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -20,6 +20,7 @@ from raftkv.cli.clients import client_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, OneOf, Settings, flag, wants_json
+from raftkv.cli.tables import CELL_CHARACTERS_MAX, ROWS_AT_A_TIME, cut, echo_json, echo_table, printable, text_of
 from raftkv.errors import PermissionDenied
 
 if TYPE_CHECKING:
@@ -29,9 +30,6 @@ if TYPE_CHECKING:
     from raftkv.client.scheduling.registry import StoredSchedule
 
 STATE: Final = OneOf("waiting", "running", "delayed", "failed")
-CELL_CHARACTERS_MAX: Final = 60
-ROWS_AT_A_TIME: Final = 1000
-"""A long list is printed in parts of this size, so that it needs little memory."""
 CONCURRENT_CHANGES: Final = 32
 HOW_TO_FIND: Final = '"raftkv queue count" shows all queues that have jobs'
 
@@ -96,11 +94,11 @@ def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState |
         shown = islice(found, limit or None)
         if is_json:
             for job in shown:
-                _echo_json(_fields(job))
+                echo_json(_fields(job))
         else:
             headings = ("ID", "STATE", "ATTEMPTS", "TIME", "WORKER", "VALUE", "ERROR")
             kind = f"{state} jobs" if state else "jobs"
-            _echo_table(headings, map(_job_row, shown), f'the queue "{arguments[0]}" has no {kind}')
+            echo_table(headings, map(_job_row, shown), f'the queue "{arguments[0]}" has no {kind}')
         if next(found, None) is not None:
             click.echo(f"there are more than {limit} jobs; --limit 0 lists all", err=True)
 
@@ -120,11 +118,11 @@ def queue_show(settings: Settings, arguments: tuple[str, ...], state: JobState |
         if state is None and job.state != "failed" and jobs.find(job_id, state="failed") is not None:
             click.echo("a failed job has the same ID; --state failed shows it", err=True)
     if is_json:
-        _echo_json(_fields(job))
+        echo_json(_fields(job))
         return
     for field, value in _fields(job).items():
         if value is not None:
-            lines = map(_printable, _text(value).splitlines() or [""])
+            lines = map(printable, text_of(value).splitlines() or [""])
             click.echo(f"{field.replace('_', ' '):<14}" + f"\n{'':<14}".join(lines))
 
 
@@ -173,10 +171,10 @@ def queue_schedules(settings: Settings) -> None:
         schedules = finished(stored_schedules(kv.sender))
     if is_json:
         for schedule in schedules:
-            _echo_json(asdict(schedule))
+            echo_json(asdict(schedule))
     else:
         headings = ("NAME", "FUNCTION", "PERIOD", "PROCESSES", "LAST RUN", "STATE", "NEXT RUN")
-        _echo_table(headings, map(_schedule_row, schedules), "there are no schedules")
+        echo_table(headings, map(_schedule_row, schedules), "there are no schedules")
 
 
 def _count_all(settings: Settings) -> None:
@@ -192,10 +190,10 @@ def _count_all(settings: Settings) -> None:
             raise Failure("permission denied: finding all queues needs read access to all keys; name a queue") from None
     if is_json:
         for one in queues:
-            _echo_json(dict([("name", one.name), *one.counts.items()], oldest_waiting_s=one.oldest_waiting_s))
+            echo_json(dict([("name", one.name), *one.counts.items()], oldest_waiting_s=one.oldest_waiting_s))
     else:
         headings = ("QUEUE", "WAITING", "RUNNING", "DELAYED", "FAILED", "OLDEST WAITING")
-        _echo_table(headings, map(_queue_row, queues), "no queue has jobs")
+        echo_table(headings, map(_queue_row, queues), "no queue has jobs")
 
 
 @contextmanager
@@ -237,7 +235,7 @@ def _change(
             for job_id, refusal in zip(part, threads.map(change, part), strict=True):
                 changed += refusal is None
                 if refusal and is_strict:
-                    click.echo(f'Error: job "{_printable(job_id)}" {refusal}', err=True)
+                    click.echo(f'Error: job "{printable(job_id)}" {refusal}', err=True)
     click.echo(json.dumps({verb: changed}) if is_json else f"{verb} {changed} of {len(ids)} jobs")
     if is_strict and changed < len(ids):
         raise AlreadyReported
@@ -254,7 +252,7 @@ def _fields(job: JobInfo) -> dict[str, Any]:
 
 def _job_row(job: JobInfo) -> tuple[object, ...]:
     value = job.value[: 4 * CELL_CHARACTERS_MAX + 1].decode(errors="backslashreplace")
-    return job.id, job.state, job.attempts, job.due_at or job.failed_at, job.worker, _cut(value), _cut(job.error or "")
+    return job.id, job.state, job.attempts, job.due_at or job.failed_at, job.worker, cut(value), cut(job.error or "")
 
 
 def _queue_row(summary: QueueSummary) -> tuple[object, ...]:
@@ -266,35 +264,3 @@ def _schedule_row(schedule: StoredSchedule) -> tuple[object, ...]:
     state = "ended" if schedule.is_done else f"attempt {schedule.attempt}" if schedule.attempt else "interrupted"
     period, last_run = f"{schedule.period} {schedule.timezone}".strip(), schedule.last_run
     return schedule.name, schedule.function, period, schedule.processes, last_run, last_run and state, schedule.next_run
-
-
-def _echo_json(fields: dict[str, Any]) -> None:
-    click.echo(json.dumps(fields, default=datetime.isoformat))
-
-
-def _echo_table(headings: Sequence[str], rows: Iterable[Sequence[object]], if_empty: str) -> None:
-    """Print rows in aligned columns, or the line `if_empty` on stderr."""
-    cells = ([_printable(_text(value)) or "-" for value in row] for row in rows)
-    part = [list(headings), *islice(cells, ROWS_AT_A_TIME)]
-    if len(part) == 1:
-        click.echo(if_empty, err=True)
-        return
-    widths = [max(map(len, column)) for column in zip(*part, strict=True)]
-    while part:
-        click.echo("\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in part))
-        part = list(islice(cells, ROWS_AT_A_TIME))
-
-
-def _text(value: object) -> str:
-    if isinstance(value, datetime):
-        return f"{value:%Y-%m-%dT%H:%M:%SZ}"
-    return "" if value is None else str(value)
-
-
-def _cut(text: str) -> str:
-    return text if len(text) <= CELL_CHARACTERS_MAX else text[: CELL_CHARACTERS_MAX - 3] + "..."
-
-
-def _printable(text: str) -> str:
-    """Escape control characters, so that the value of a job cannot control the terminal."""
-    return text if text.isprintable() else "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)

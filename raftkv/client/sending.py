@@ -56,6 +56,12 @@ class SendingClient(Protocol):
     def sender(self) -> Sender: ...
 
 
+class Requester(Protocol):
+    """Sends single requests: a `Sender`, or a node that executes them itself for its metrics and its page."""
+
+    def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]: ...
+
+
 class Sender:
     """The base class of `AsyncSender` and `BlockingSender`.
 

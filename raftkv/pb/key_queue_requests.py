@@ -69,6 +69,12 @@ def is_member(prefix: bytes, found: FoundKey) -> bool:
     return found.lease != 0 and found.key == key_of(prefix, found.lease)
 
 
+def name_of(key: bytes, lease: int) -> bytes | None:
+    """Return the name of the queue in which a key on this lease is a member; None for any other key."""
+    ending = key_of(b"/", lease)
+    return key.removesuffix(ending) if lease and key.endswith(ending) else None
+
+
 def enter(prefix: bytes, lease: int, value: bytes) -> rpc_pb2.TxnRequest:
     """Enter a queue: create the key of this lease, or read the key if it exists."""
     key = key_of(prefix, lease)

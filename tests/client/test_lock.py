@@ -18,6 +18,7 @@ import pytest
 
 import raftkv
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
+from raftkv.client.coordination.signatures import this_process
 from tests.client.fakes import own_transport_only
 from tests.client.test_lease import TTL_S, revoke, wait_for_count
 from tests.docs.page import ROOT, Page
@@ -49,7 +50,7 @@ def in_vain(wait: Callable[[float], T]) -> T:
 def test_a_lock_is_a_key_named_after_its_lease(kv: raftkv.Client, name: str) -> None:
     with kv.lock(name) as lock:
         (item,) = kv.range(prefix=f"{name}/")
-        assert (item.key, item.value) == (lock.key, b"")
+        assert (item.key, item.json()["process"]) == (lock.key, this_process())
         assert item.key == f"{name}/{item.lease:x}".encode()
         assert lock.fencing_token == item.create_revision
         assert lock.is_held

@@ -78,6 +78,7 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
                 if len(arguments) > 1:
                     run_holding(held, answer.header.revision, arguments[1:])
                     return
+                answer.kvs[0].ClearField("value")  # Scripts expect etcdctl's empty line, not the holder's signature.
                 show(answer)
                 held.lost.wait()
         except Interrupted:

@@ -44,7 +44,8 @@ class AsyncElection(AsyncQueueMember):
         on_lost: Callable[[AsyncElection], object] | None = None,
     ) -> None:
         """Arguments are those of `AsyncQueueMember`. The client requests a new lease for every election."""
-        super().__init__(home, name, ttl, timeout=timeout, lease=None, on_lost=on_lost)
+        queue = KeyQueue(home, name, timeout=timeout, is_election=True)
+        super().__init__(home, name, ttl, timeout=timeout, lease=None, on_lost=on_lost, queue=queue)
 
     @property
     def is_leader(self) -> bool:

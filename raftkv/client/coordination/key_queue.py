@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,10 +16,11 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import EngineProvider, log, repeated
+from raftkv.client.coordination.signatures import leader_key, sign
 from raftkv.client.operation import LOCK, Kind, Operation
 from raftkv.client.transaction import Condition
 from raftkv.client.transport.outcomes import CallFailed
-from raftkv.client.values import KeyValue, RangeResult
+from raftkv.client.values import KeyValue, RangeResult, TxnResult
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Code, Compacted, LeaseLost, RequestError
@@ -34,6 +36,8 @@ TURN_S: Final = 86_400.0
 _SLOTS_MAX: Final = 2**32 - 1
 WATCH_START_S: Final = 1e6
 """Time for a server to accept a watch of a queue: practically no limit, since the loss of the lease ends the wait."""
+LONG_WAIT_S: Final = 1.0
+"""After a shorter wait, the time at which an owner has entered the queue stands for the time at which it became one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +51,7 @@ class QueueEntry:
         seen_at: latest revision at which the client has seen the key.
         was_free: whether the response to `enter` has shown that the member is an owner.
         was_full: whether it has shown more keys than there can be owners.
+        has_waited: whether the member has waited for `LONG_WAIT_S` or longer.
     """
 
     key: bytes
@@ -55,6 +60,7 @@ class QueueEntry:
     seen_at: int
     was_free: bool = False
     was_full: bool = False
+    has_waited: bool = False
 
     @property
     def is_held(self) -> Condition:
@@ -73,19 +79,35 @@ class KeyQueue:
         home: sends the requests of the client.
         name: prefix of the keys, without the slash at its end.
         timeout: seconds for each call.
+        is_election: whether members have values. Otherwise, their keys contain signatures.
     """
 
     _slots = 1
     """The number of members that are owners at the same time."""
 
-    def __init__(self, home: EngineProvider, name: Key, *, timeout: float) -> None:
+    def __init__(self, home: EngineProvider, name: Key, *, timeout: float, is_election: bool = False) -> None:
         self.prefix = requests.prefix_of(to_bytes(name, "name"))
+        self._is_election = is_election
         self._home = home
         self._timeout = timeout
 
     def has_member(self, item: KeyValue) -> bool:
         """Return whether `item` is the key of a member of this queue."""
         return requests.is_member(self.prefix, item)
+
+    def _signature(self, since: float) -> bytes:
+        return sign(since)
+
+    def _stored(self, value: bytes) -> bytes:
+        return value if self._is_election else self._signature(time.time())
+
+    def signing(self, place: QueueEntry, since: float) -> Operation[TxnResult] | None:
+        """Return the request that records since when a member is an owner; None if its key already shows that."""
+        if not (self._is_election or place.has_waited):
+            return None
+        key = leader_key(place.lease) if self._is_election else place.key
+        put = rpc_pb2.RequestOp(request_put=calls.put_request(key, self._signature(since), lease=place.lease))
+        return calls.txn(requests.change(place.key, place.revision, put, lease=place.lease))
 
     def entering(self, lease: AsyncLease, value: bytes) -> Operation[tuple[QueueEntry | None, int]]:
         """Return one request that grants a presumed lease, adds its key, and finds out whether it is an owner. Its result
@@ -99,7 +121,7 @@ class KeyQueue:
             place = QueueEntry(key, created, lease_id, created, was_free, was_full)
             return place if created else None, done.ttl
 
-        request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=value)
+        request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=self._stored(value))
         return Operation(LOCK, request.SerializeToString(), result)
 
     def leaving(self, place: QueueEntry) -> Operation[bool]:
@@ -119,7 +141,7 @@ class KeyQueue:
             if place is not None:
                 return place, value
         lease_id = index(lease)
-        request = requests.enter(self.prefix, lease_id, value)
+        request = requests.enter(self.prefix, lease_id, self._stored(value))
         request.usesReserve = True
         key = request.compare[0].key
         while True:
@@ -130,7 +152,8 @@ class KeyQueue:
             assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
             assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
             if self.has_member(found.first):
-                return QueueEntry(key, found.first.create_revision, lease_id, done.revision), found.first.value
+                stored = found.first.value if self._is_election else value
+                return QueueEntry(key, found.first.create_revision, lease_id, done.revision), stored
             await repeated(self._home, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout)
 
     async def entered(
@@ -168,11 +191,12 @@ class KeyQueue:
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
         """Wait until this member is an owner. Returns its updated entry; None if its key was deleted."""
+        began, owner = time.monotonic(), None
         if self._home.usable().cluster_version >= WAITING_FOR_TURNS:
             owner = None if place.was_full else await self._among_oldest(place)
-            if owner := owner or await self._wait_at_node(place):
-                return owner
-        return await self._watch_for_turn(place)
+            owner = owner or await self._wait_at_node(place)
+        owner = owner or await self._watch_for_turn(place)
+        return replace(owner, has_waited=True) if owner and time.monotonic() - began >= LONG_WAIT_S else owner
 
     async def _among_oldest(self, place: QueueEntry) -> QueueEntry | None:
         """Return the updated entry if one read shows that it is an owner. Unlike a listing, this read is cached by the

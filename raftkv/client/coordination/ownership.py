@@ -9,9 +9,10 @@ from typing import Final
 
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.lease_validity import LeaseValidity
-from raftkv.client.coordination.loop_tasks import EngineProvider
+from raftkv.client.coordination.loop_tasks import ATTEMPT_MAX_S, EngineProvider, log
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine
+from raftkv.client.values import TxnResult
 from raftkv.errors import LeaseLost, RequestError
 
 WATCH_AFTER_S: Final = 0.25
@@ -114,6 +115,9 @@ class Ownership:
     def _begin_watch(self, engine: Engine) -> None:
         if not engine.is_closed:
             self._watching = engine.spawn(self._watch())
+            held_s = time.monotonic() - self._watch_at + WATCH_AFTER_S
+            if (signing := self._queue.signing(self.place, time.time() - held_s)) is not None:
+                engine.spawn(_sign(engine, signing))
 
     def end_with_client(self) -> Operation[None] | None:
         """Do nothing when the client is closed, because a lock or election ends together with its lease."""
@@ -130,3 +134,11 @@ class Ownership:
         self._watching = None
         self.end("its key was deleted")
         self._on_lost()
+
+
+async def _sign(engine: Engine, signing: Operation[TxnResult]) -> None:
+    """Only operators read a signature, so the owner goes on if it is refused, for example for lack of a permission."""
+    try:
+        await engine.perform(signing, ATTEMPT_MAX_S)
+    except RequestError as error:
+        log.debug("the process of an owner was not recorded: %s", error)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 from collections.abc import Iterator
 from contextlib import AsyncContextDecorator, AsyncExitStack, contextmanager
 from typing import Any
@@ -12,14 +10,10 @@ from typing import Any
 from raftkv.client.calls import Value
 from raftkv.client.coordination.electing import AsyncElection, Election
 from raftkv.client.coordination.ownership import Ownership
+from raftkv.client.coordination.signatures import this_process as this_process
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.threads.forwarding import finished, settled
 from raftkv.errors import DeadlineExceeded, LeaseLost, Unavailable
-
-
-def this_process() -> str:
-    """Return the host name and the process ID, so that operators can identify this process."""
-    return f"{socket.gethostname()}:{os.getpid()}"
 
 
 async def _elected(election: Election | AsyncElection, value: Value | None, timeout: float | None) -> None:

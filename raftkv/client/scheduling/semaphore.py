@@ -15,6 +15,7 @@ from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_turn import Caller, running_task, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider
+from raftkv.client.coordination.signatures import sign
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
@@ -90,6 +91,9 @@ class SlotQueue(KeyQueue):
     def __init__(self, home: EngineProvider, name: Key, slots: int, *, timeout: float) -> None:
         super().__init__(home, name, timeout=timeout)
         self._slots = slots
+
+    def _signature(self, since: float) -> bytes:
+        return sign(since, self._slots)
 
     async def is_full(self) -> bool:
         _, members = await self._members(self._timeout)

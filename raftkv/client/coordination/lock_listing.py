@@ -1,0 +1,154 @@
+"""Finds and describes locks, semaphores and elections, and frees their holders, for `raftkv locks` and the live page."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+from operator import attrgetter
+from typing import Final, Literal
+
+from raftkv.client import calls
+from raftkv.client.coordination import lease_calls
+from raftkv.client.coordination.signatures import Signature, leader_key
+from raftkv.client.pages import Pages
+from raftkv.client.sending import Requester, Sender
+from raftkv.client.values import KeyValue, RangeResult
+from raftkv.errors import Compacted, NotFound, PermissionDenied
+from raftkv.pb import key_queue_requests as requests
+from raftkv.pb import rpc_pb2
+from raftkv.pb.evictable import EVICTABLE_LEASES
+
+READS_AT_ONCE: Final = 32
+VALUE_BYTES_MAX: Final = 1000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberInfo:
+    """A holder or a waiter. Without a signature (`signatures.py`), it has no process and no times.
+
+    Attributes:
+        process: host name and process ID.
+        since: when it began to hold or to wait, by the clock of its host.
+        duration_s: the time since then, by the local clock.
+        lease: the ID of its lease, in hexadecimal.
+        value: the beginning of a candidate's value.
+    """
+
+    process: str | None
+    since: datetime | None
+    duration_s: float | None
+    lease: str
+    fencing_token: int
+    value: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LockInfo:
+    """A lock, semaphore or election. `waiters` is in order, and can be cut off: `waiting` counts all."""
+
+    name: str
+    kind: Literal["lock", "semaphore", "election"]
+    slots: int
+    holders: list[MemberInfo]
+    waiters: list[MemberInfo]
+    waiting: int
+
+
+async def lock_names(sender: Sender, prefix: bytes = b"") -> list[bytes]:
+    """Return the names that have members. With a prefix, this reads its keys, and otherwise the keys of all leases."""
+    names: set[bytes | None] = set()
+    if prefix:
+        pages = Pages(calls.range_request(prefix=prefix))
+        while (request := pages.next_page()) is not None:
+            names.update(requests.name_of(item.key, item.lease) for item in pages.got(await sender.send(request, None)))
+            pages.revision = 0  # A compaction must not end the search.
+    else:
+        leases = [lease for lease in await sender.send(lease_calls.leases(), None) if lease not in EVICTABLE_LEASES]
+        for first in range(0, len(leases), READS_AT_ONCE):
+            part = leases[first : first + READS_AT_ONCE]
+            for lease, keys in [(lease, sender.begin(lease_calls.keys(lease), sender.timeout)) for lease in part]:
+                names.update(requests.name_of(key, lease) for key in await keys)
+    return sorted(name for name in names if name is not None)
+
+
+async def read_lock(sender: Requester, name: bytes, *, members_max: int | None = None) -> LockInfo | None:
+    """Describe a lock with its first `members_max` members; None if it has none."""
+    while True:
+        with suppress(Compacted):
+            items, count = await _members(sender, requests.prefix_of(name), members_max)
+            break
+    if not items:
+        return None
+    signatures = [Signature.parse(item.value) for item in items]
+    members = [_member(item, signature) for item, signature in zip(items, signatures, strict=True)]
+    slots = next((one.slots for one in signatures if one is not None), 0)
+    if signatures[0] is None and (leader := await _leader(sender, items[0].lease)) is not None:
+        members[0] = replace(_member(items[0], leader), value=members[0].value or "")
+    held = slots or 1
+    return LockInfo(
+        name=name.decode(errors="backslashreplace"),
+        kind="election" if members[0].value is not None else "semaphore" if slots else "lock",
+        slots=held,
+        holders=members[:held],
+        waiters=members[held:],
+        waiting=max(0, count - held),
+    )
+
+
+async def release(sender: Requester, name: bytes, holder: MemberInfo) -> bool:
+    """Delete the key of a holder. Returns False if it has left already, so that its successor is never affected.
+
+    etcd's Go client does not watch its key, only its lease. The lease of a holder without a signature is therefore
+    revoked, too, unless it has other keys.
+    """
+    lease = int(holder.lease, 16)
+    key = requests.key_of(requests.prefix_of(name), lease)
+    if not (await sender.send(calls.txn(requests.leave(key, holder.fencing_token, lease=lease)), None)).succeeded:
+        return False
+    with suppress(NotFound, PermissionDenied):  # The holder has revoked it, or it has keys of other users.
+        if holder.process is None and not await sender.send(lease_calls.keys(lease), None):
+            await sender.send(lease_calls.revoke(lease), None)
+    return True
+
+
+async def _members(sender: Requester, prefix: bytes, members_max: int | None) -> tuple[list[KeyValue], int]:
+    """Return the first members with their values, and the number of all members, at one revision."""
+    search = requests.all_members(prefix)
+    request, revision = next(search), 0
+    try:
+        while True:
+            page = await sender.send(calls.range_page(request), None)
+            revision = revision or page.revision
+            request = search.send((revision, page.items))
+    except StopIteration as end:
+        members = sorted(end.value, key=attrgetter("create_revision"))
+    reads = [
+        rpc_pb2.RequestOp(request_range=calls.get_request(one.key, revision=revision)) for one in members[:members_max]
+    ]
+    items: list[KeyValue] = []
+    for first in range(0, len(reads), READS_AT_ONCE):
+        done = await sender.send(calls.txn(rpc_pb2.TxnRequest(success=reads[first : first + READS_AT_ONCE])), None)
+        items += [item for found in done.responses if isinstance(found, RangeResult) for item in found.items]
+    return items, len(members)
+
+
+async def _leader(sender: Requester, lease: int) -> Signature | None:
+    try:
+        item = await sender.send(calls.get(leader_key(lease)), None)
+    except PermissionDenied:
+        return None
+    return None if item is None else Signature.parse(item.value)
+
+
+def _member(item: KeyValue, signature: Signature | None) -> MemberInfo:
+    value = item.value[:VALUE_BYTES_MAX].decode(errors="backslashreplace")
+    return MemberInfo(
+        process=signature.process if signature else None,
+        since=signature.since if signature else None,
+        duration_s=max(0.0, round(time.time() - signature.since.timestamp(), 3)) if signature else None,
+        lease=f"{item.lease:x}",
+        fencing_token=item.create_revision,
+        value=value if value and not signature else None,
+    )
