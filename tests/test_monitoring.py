@@ -283,6 +283,33 @@ def test_prometheus_alerts_count_the_voters_of_each_cluster_and_notice_missing_t
 
 
 @needs("promtool")
+def test_prometheus_alerts_on_queues_and_schedules_fire_for_lasting_problems_only(tmp_path: Path) -> None:
+    jobs, unattended, overdue = (
+        "raftkv_queue_jobs",
+        "raftkv_queue_unattended_seconds",
+        "raftkv_schedule_overdue_seconds",
+    )
+    failed, mails, report = ',state="failed"', ',queue="mails"', ',schedule="report"'
+    situations: dict[str, tuple[Series, set[str]]] = {
+        "a failed job": (of_all(jobs, "1x60", failed + mails), {"raftkvJobsFailed"}),
+        "a failed job without names": (of_all(jobs, "1x60", failed), {"raftkvJobsFailed"}),
+        "a failed job was retried": (of_all(jobs, "1x25 0x35", failed + mails), set()),
+        "one member lags": (of_all(jobs, "0x60", failed) | {f"{jobs}{{{N1}{failed}}}": "1x60"}, set()),
+        "a long backlog": (of_all(jobs, "9000x60", ',state="waiting"') | of_all(unattended, "0x60"), set()),
+        "no worker": (of_all(unattended, "0+60x60", mails), {"raftkvQueueUnattended"}),
+        "a worker between two old jobs": (of_all(unattended, "900 900 0 0 " * 15, mails), set()),
+        "workers restart": (of_all(unattended, "0x24 60+60x35", mails), set()),
+        "a schedule has stopped": (of_all(overdue, "0+60x60", report), {"raftkvScheduleOverdue"}),
+        "a run is a few minutes late": (of_all(overdue, "0x21 60+60x38", report), set()),
+    }
+    up = of_all("up", "1x60")
+
+    try_rules(
+        tmp_path, [case(name, up | one, ringing("30m", names)) for name, (one, names) in situations.items()], every="1m"
+    )
+
+
+@needs("promtool")
 def test_prometheus_alerts_on_old_backups_and_drills_fire_after_days(tmp_path: Path) -> None:
     constant = {
         name: values

@@ -254,3 +254,28 @@ groups:
         annotations:
           summary: "the members' clocks are {{ $value | humanizeDuration }} apart"
           mend: "timedatectl set-ntp true"
+  # Every member reports the same queues and schedules. `min` keeps one member that lags from raising an alert.
+  # The labels `queue` and `schedule` need --metrics-names.
+  - name: application
+    rules:
+      - alert: raftkvJobsFailed
+        expr: min by (cluster, namespace, job, queue) (raftkv_queue_jobs{state="failed"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} jobs of {{ or $labels.queue "some queues" }} have failed, and have no attempts left'
+          mend: "raftkv queue count; raftkv queue list QUEUE --state failed; then retry or delete them"
+      - alert: raftkvQueueUnattended
+        expr: min by (cluster, namespace, job, queue) (raftkv_queue_unattended_seconds) > 300
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'no worker runs a job of {{ or $labels.queue "a queue" }}, and one has waited for {{ $value | humanizeDuration }}'
+          mend: "raftkv queue count; start a worker"
+      - alert: raftkvScheduleOverdue
+        expr: min by (cluster, namespace, job, schedule) (raftkv_schedule_overdue_seconds) > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ or $labels.schedule "a schedule" }} should have succeeded {{ $value | humanizeDuration }} ago'
+          mend: "raftkv queue schedules; if it is no longer needed, raftkv del NAME"

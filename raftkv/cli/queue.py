@@ -173,7 +173,7 @@ def queue_schedules(settings: Settings) -> None:
         for schedule in schedules:
             echo_json(asdict(schedule))
     else:
-        headings = ("NAME", "FUNCTION", "PERIOD", "PROCESSES", "LAST RUN", "STATE", "NEXT RUN")
+        headings = ("NAME", "FUNCTION", "PERIOD", "PROCESSES", "LAST RUN", "STATE", "NEXT RUN", "LAST SUCCESS")
         echo_table(headings, map(_schedule_row, schedules), "there are no schedules")
 
 
@@ -263,4 +263,5 @@ def _queue_row(summary: QueueSummary) -> tuple[object, ...]:
 def _schedule_row(schedule: StoredSchedule) -> tuple[object, ...]:
     state = "ended" if schedule.is_done else f"attempt {schedule.attempt}" if schedule.attempt else "interrupted"
     period, last_run = f"{schedule.period} {schedule.timezone}".strip(), schedule.last_run
-    return schedule.name, schedule.function, period, schedule.processes, last_run, last_run and state, schedule.next_run
+    runs = last_run, last_run and state, schedule.next_run, schedule.last_success
+    return schedule.name, schedule.function, period, schedule.processes, *runs

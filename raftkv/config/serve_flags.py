@@ -136,6 +136,11 @@ GENERAL: Final = (
         shown="nowhere else",
     ),
     ServeFlag(
+        "--metrics-names",
+        SWITCH,
+        "Label the metrics of queues and schedules with their names. Reading /metrics needs no login.",
+    ),
+    ServeFlag(
         "--host-whitelist",
         "HOSTS",
         "Additional host names at which browsers may open the status page (/). API requests are accepted at "

@@ -70,6 +70,7 @@ class ServerConfig:
     listen_client_http_urls: tuple[str, ...] = ()
     host_whitelist: tuple[str, ...] = ()
     listen_metrics_urls: tuple[str, ...] = ()
+    metrics_names: bool = False
     listen_peer_urls: tuple[str, ...] = (DEFAULT_PEER_URL,)
     initial_advertise_peer_urls: tuple[str, ...] = ()
     """If these URLs would contain wildcards, the node advertises its URLs in `initial_cluster` instead."""

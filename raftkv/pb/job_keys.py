@@ -1,10 +1,12 @@
 """The parts of a job queue that the store knows. Each follows the queue's name and a slash, and is followed by the KEY
-of a job. `raftkv.client.scheduling.job_store` describes all keys.
+of a job. `raftkv.client.scheduling.job_store` describes all keys. The names of queues and schedules are recognized
+here, too.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 JOBS: Final = b"jobs/"
@@ -20,8 +22,33 @@ CLAIMED_BYTES: Final = 192 * 1024
 AHEAD_SHARE: Final = 4
 """At most one in this many free jobs is claimed in advance, so that other workers are not left idle."""
 _DUE_TIME: Final = re.compile(rb"[0-9a-f]{16}")
+_JOB: Final = re.compile(
+    rb"/(?:(?P<unfinished>jobs/|jobs\.delayed/)|failed/)[0-9a-f]{16}(?:-[0-9a-f]{8}\Z|=)|/failed\.notes/"
+)
+"""Follows the name of a queue. A failed job with an ID of the user's choice is recognized by its notes."""
+_AFTER_TIMES: Final = b"g"
+SCHEDULE_PREFIXES: Final = (b"raftkv-schedules/", b"schedules/")
+"""The records of all schedules, and the schedules with default names: see `raftkv.client.scheduling.registry`."""
 
 
 def due_ns_of(name: bytes) -> int:
     """Return the time in a name below `DUE`; 0 if it has none."""
     return int(found[0], 16) if (found := _DUE_TIME.match(name)) else 0
+
+
+def queues_in(keys: Sequence[bytes]) -> tuple[list[bytes], bytes]:
+    """Return the queue of each job among sorted keys. If they end within a backlog, also return the key that follows it;
+    otherwise an empty key.
+    """
+    joined = b"".join(keys)
+    if b"/jobs" not in joined and b"/failed" not in joined:
+        return [], b""
+    found = list(map(_JOB.search, keys))
+    last = found[-1]
+    following = last.string[: last.end("unfinished")] + _AFTER_TIMES if last and last["unfinished"] else b""
+    return [one.string[: one.start()] for one in found if one], following
+
+
+def schedule_of(key: bytes, lease: int) -> bytes | None:
+    """Return the schedule that a key below one of `SCHEDULE_PREFIXES` might stand for; None for a process's key."""
+    return None if lease else key.removeprefix(SCHEDULE_PREFIXES[0])

@@ -20,6 +20,7 @@ import uvloop
 from raftkv.config import ServerConfig
 from raftkv.server import Answers, Server, Sources
 from raftkv.server.gateway import Probes, client_answer, metrics_answer
+from raftkv.server.inventory import Inventory
 from raftkv.server.metrics import Metrics
 from raftkv.server.page import with_page
 from raftkv.startup import join as joining
@@ -49,7 +50,8 @@ def run_loop(main: Coroutine[Any, Any, None]) -> None:
 def answers_of(sources: Sources) -> Answers:
     """Create the functions that answer plain HTTP requests, such as /metrics and /health."""
     probes = Probes(sources)
-    render = Metrics(sources, probes).render
+    inventory = Inventory(sources.node)
+    render = Metrics(sources, probes, inventory).render
     clients = with_page(sources, client_answer(sources, probes, render))
     return Answers(clients=clients, monitors=metrics_answer(probes, render))
 

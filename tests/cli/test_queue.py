@@ -151,4 +151,5 @@ def test_schedules_are_listed_with_their_last_and_next_run(call: Command, kv: Cl
 
     last_run, next_run = (datetime.fromisoformat(schedule[field]) for field in ("last_run", "next_run"))
     assert (schedule["name"], next_run - last_run) == ("ticks", timedelta(seconds=1))
-    assert call("schedules").out.decode().split()[-2:] == ["ended", f"{next_run:%Y-%m-%dT%H:%M:%SZ}"]
+    times = [f"{at:%Y-%m-%dT%H:%M:%SZ}" for at in (next_run, last_run)]
+    assert call("schedules").out.decode().split()[-3:] == ["ended", *times]

@@ -138,7 +138,7 @@ class TakenRun:
         """See `AsyncRun.done`."""
         if self.is_done and writes:
             raise RuntimeError(f"{self!r} is done already: nothing was written")
-        done = replace(self._state, is_done=True)
+        done = replace(self._state, is_done=True, succeeded_at=0, failing_since=0)
         await self._schedule.write_done(self._term, self._revision, done, writes)
         self.is_done = True
 
@@ -398,14 +398,14 @@ class PeriodicJob:
         known, last = item.mod_revision, RunState.parse(item.value)
         if last.is_done:
             at = await self._wait_for_period(last.settled_until, term)
-            await self._execute(RunState(at, 1, False, term.fencing_token, times), known, term)
+            await self._execute(last.followed_by(at, term.fencing_token, times), known, term)
         elif last == self._unconfirmed:
             await self._execute(replace(last, token=term.fencing_token), known, term)
         elif self._repeats and last.attempt < ATTEMPTS_MAX:
             await self._execute(replace(last, attempt=last.attempt + 1, token=term.fencing_token), known, term)
         else:
             log.error("%r gives up the run of %s after attempt %d", self, time_text(last.at), last.attempt)
-            await self.write(term, known, replace(last, is_done=True))
+            await self.write(term, known, replace(last, is_done=True, failing_since=last.failing_since or last.at))
 
     async def _wait_for_period(self, last: int, term: Any) -> int:
         """Wait until the next period begins, and return the time of its beginning."""

@@ -20,7 +20,7 @@ from raftkv.client.scheduling.job_store import (
     ranges_in,
     split_delayed,
 )
-from raftkv.client.sending import Sender
+from raftkv.client.sending import Requester
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
@@ -55,7 +55,7 @@ class JobInfo(KeyValue):
 class JobReader:
     """Reads the jobs of one queue. `timeout` is the time limit of each request."""
 
-    def __init__(self, sender: Sender, store: JobStore, timeout: float | None) -> None:
+    def __init__(self, sender: Requester, store: JobStore, timeout: float | None) -> None:
         self._sender = sender
         self._store = store
         self._timeout = timeout

@@ -24,6 +24,7 @@ Missed = Literal["last", "all", "none"]
 
 UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 CRON_FIELDS: Final = 5
+_OPTIONAL_TIMES: Final = ("changed", "succeeded", "failing")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +39,9 @@ class RunState:
         token: fencing token of the leader that has written this state.
         times: the period or cron expression of that leader, with its time zone. Releases up to 0.4 leave it empty.
         changed_at: time at which `times` changed; 0 if it has not changed since the run began.
+        succeeded_at: period of the last success before this run; 0 if there was none, or this run has succeeded.
+        failing_since: period of the first run that was given up since the last success, or 0. Releases up to 0.6 write
+            neither field, so a run that they give up counts as a success.
     """
 
     at: int
@@ -46,11 +50,28 @@ class RunState:
     token: int
     times: str = ""
     changed_at: int = 0
+    succeeded_at: int = 0
+    failing_since: int = 0
 
     @property
     def settled_until(self) -> int:
         """Only periods that begin after this time can still run."""
         return max(self.at, self.changed_at)
+
+    @property
+    def last_success(self) -> int:
+        """The period of the last run that has succeeded; 0 if there was none."""
+        return self.at if self.is_done and self.token and not self.failing_since else self.succeeded_at
+
+    def due(self, periods: Interval | Cron, *, has_process: bool) -> int:
+        """Return the time from which a success is overdue. A run in progress has until the next period begins."""
+        if self.failing_since:
+            return self.failing_since
+        return periods.after(self.settled_until) if self.is_done or has_process else self.at
+
+    def followed_by(self, at: int, token: int, times: str) -> RunState:
+        """Return the state in which the first attempt of a later period has begun."""
+        return RunState(at, 1, False, token, times, succeeded_at=self.last_success, failing_since=self.failing_since)
 
     def led_with(self, times: str, now: float, *, registered: str) -> RunState:
         """Return the state with which a new leader continues. If its `times` differ, they apply from `now` on.
@@ -63,8 +84,8 @@ class RunState:
         values = {"at": time_text(self.at), "attempt": self.attempt, "done": self.is_done, "token": self.token}
         if self.times:
             values["times"] = self.times
-        if self.changed_at:
-            values["changed"] = time_text(self.changed_at)
+        optional = zip(_OPTIONAL_TIMES, (self.changed_at, self.succeeded_at, self.failing_since), strict=True)
+        values |= {name: time_text(at) for name, at in optional if at}
         return json.dumps(values).encode()
 
     @classmethod
@@ -77,7 +98,8 @@ class RunState:
         try:
             found = json.loads(value)
             run = _time_of(found["at"]), int(found["attempt"]), bool(found["done"]), int(found["token"])
-            return cls(*run, str(found.get("times", "")), _time_of(found["changed"]) if "changed" in found else 0)
+            optional = (_time_of(found[name]) if name in found else 0 for name in _OPTIONAL_TIMES)
+            return cls(*run, str(found.get("times", "")), *optional)
         except (ValueError, LookupError, TypeError):
             raise ValueError(f"{value[:60]!r} is not the state of a schedule") from None
 

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-import re
 import time
 from dataclasses import dataclass
-from typing import Final
 
 from raftkv.client.pages import Pages
 from raftkv.client.scheduling.job_listing import JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore
-from raftkv.client.sending import Sender
+from raftkv.client.sending import Requester
 from raftkv.pb import rpc_pb2
-from raftkv.pb.job_keys import due_ns_of
+from raftkv.pb.job_keys import due_ns_of, queues_in
 from raftkv.pb.key_ranges import WHOLE_END
-
-_JOB: Final = re.compile(
-    rb"/(?:(?P<unfinished>jobs/|jobs\.delayed/)|failed/)[0-9a-f]{16}(?:-[0-9a-f]{8}\Z|=)|/failed\.notes/"
-)
-"""Follows the name of a queue. A failed job with an ID of the user's choice is recognized by its notes."""
-_AFTER_TIMES: Final = b"g"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,29 +23,30 @@ class QueueSummary:
     oldest_waiting_s: float | None
 
 
-async def survey(sender: Sender) -> list[QueueSummary]:
+async def survey(sender: Requester) -> list[QueueSummary]:
     """Return the queues that have jobs, by name."""
-    summaries = []
-    for store in map(JobStore, sorted(await _names(sender))):
-        reader = JobReader(sender, store, None)
-        counts = await reader.counts()
-        if any(counts.values()):
-            age_s = await _oldest_waiting_s(reader, store) if counts["waiting"] else None
-            summaries.append(QueueSummary(store.label, counts, age_s))
-    return summaries
+    return [summary for name in sorted(await _names(sender)) if (summary := await summary_of(sender, name))]
 
 
-async def _names(sender: Sender) -> set[bytes]:
+async def summary_of(sender: Requester, name: bytes) -> QueueSummary | None:
+    """Describe one queue; None if it has no jobs."""
+    store = JobStore(name)
+    reader = JobReader(sender, store, None)
+    counts = await reader.counts()
+    if not any(counts.values()):
+        return None
+    return QueueSummary(store.label, counts, await _oldest_waiting_s(reader, store) if counts["waiting"] else None)
+
+
+async def _names(sender: Requester) -> set[bytes]:
     names: set[bytes] = set()
     pages = _keys_from(b"\0")
     while (request := pages.next_page()) is not None:
-        found = None
-        for item in pages.got(await sender.send(request, None)):
-            if found := _JOB.search(item.key):
-                names.add(item.key[: found.start()])
+        found, after_backlog = queues_in([item.key for item in pages.got(await sender.send(request, None))])
+        names.update(found)
         pages.revision = 0  # A compaction must not end the search.
-        if found and found["unfinished"]:  # Skip the rest of a backlog.
-            pages = _keys_from(found.string[: found.end("unfinished")] + _AFTER_TIMES)
+        if after_backlog:
+            pages = _keys_from(after_backlog)
     return names
 
 

@@ -27,12 +27,13 @@ from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.periods import Missed, RunState, next_run, periods_of
-from raftkv.client.sending import Sender
+from raftkv.client.sending import Requester, Sender
 from raftkv.client.values import KeyValue
-from raftkv.errors import ConfigError
+from raftkv.errors import ConfigError, PermissionDenied
+from raftkv.pb.job_keys import SCHEDULE_PREFIXES, schedule_of
 
-PREFIX: Final = "raftkv-schedules/"
-DEFAULT_PREFIX: Final = "schedules/"
+PREFIX: Final = SCHEDULE_PREFIXES[0].decode()
+DEFAULT_PREFIX: Final = SCHEDULE_PREFIXES[1].decode()
 """Prefix of the schedules that were created without `name`."""
 
 
@@ -111,6 +112,8 @@ class StoredSchedule:
         is_done: whether that run has ended or was given up.
         next_run: beginning of the next period to run, which is in the past if it is overdue. None if the period is
             unknown, or if it is a cron expression and this host lacks the extra `cron` or the time zone.
+        last_success: beginning of the last period whose run has succeeded; None if none has.
+        overdue_s: seconds since a run should have succeeded (`RunState.due`), or 0; None like `next_run`.
     """
 
     name: str
@@ -122,6 +125,8 @@ class StoredSchedule:
     attempt: int
     is_done: bool
     next_run: datetime | None
+    last_success: datetime | None = None
+    overdue_s: int | None = None
 
 
 def function_of(job: Callable[..., Any]) -> str:
@@ -190,34 +195,39 @@ async def register(sender: Sender, name: str, own: Registration) -> None:
         )
 
 
-async def stored_schedules(sender: Sender) -> list[StoredSchedule]:
+async def stored_schedules(sender: Requester) -> list[StoredSchedule]:
     """Return the schedules of the store, by name. A schedule that only release 0.3 has run is found only if its
     name begins with `schedules/`.
     """
-    records, defaults = [
-        (await sender.send(calls.range_page(calls.range_request(prefix=prefix)), None)).items
-        for prefix in (PREFIX, DEFAULT_PREFIX)
-    ]
-    registered = {item.name.removeprefix(PREFIX): Registration.parse(item) for item in records}
-    found = []
-    for name in sorted({*registered, *(item.key.decode(errors="replace") for item in defaults if not item.lease)}):
-        item = await sender.send(calls.get(name), None)
-        try:
-            state = RunState.parse(b"" if item is None else item.value)
-        except ValueError:  # The schedule was deleted, or the key belongs to something else.
-            continue
-        queue = calls.count(None, None, prefix=f"{name}/", revision=0, serializable=False)
-        found.append(_described(name, state, registered.get(name), await sender.send(queue, None)))
-    return found
+    names: set[bytes | None] = set()
+    for prefix in SCHEDULE_PREFIXES:
+        page = await sender.send(calls.range_page(calls.range_request(prefix=prefix)), None)
+        names.update(schedule_of(item.key, item.lease) for item in page.items)
+    return [found for name in sorted(filter(None, names)) if (found := await stored_schedule(sender, name))]
+
+
+async def stored_schedule(sender: Requester, name: bytes) -> StoredSchedule | None:
+    """Describe one schedule; None if it was deleted, or if its key belongs to something else."""
+    item = await sender.send(calls.get(name), None) if name else None
+    try:
+        state = RunState.parse(b"" if item is None else item.value)
+    except ValueError:
+        return None
+    registration = None
+    with suppress(PermissionDenied):
+        registration = Registration.parse(await sender.send(calls.get(PREFIX.encode() + name), None))
+    queue = calls.count(None, None, prefix=name + b"/", revision=0, serializable=False)
+    return _described(name.decode(errors="backslashreplace"), state, registration, await sender.send(queue, None))
 
 
 def _described(name: str, state: RunState, registration: Registration | None, processes: int) -> StoredSchedule:
     known = registration or Registration(function="", period="")
-    following = None
+    following = overdue_s = None
     with suppress(ConfigError):  # See `StoredSchedule.next_run`.
         periods = periods_of(known.period, known.timezone or None)
         at = next_run(state.settled_until, time.time(), periods, known.missed, 2 * known.ttl)
         following = datetime.fromtimestamp(at, UTC)
+        overdue_s = max(0, int(time.time()) - state.due(periods, has_process=processes > 0))
     return StoredSchedule(
         name=name,
         function=known.function,
@@ -228,4 +238,6 @@ def _described(name: str, state: RunState, registration: Registration | None, pr
         attempt=state.attempt,
         is_done=state.is_done,
         next_run=following,
+        last_success=datetime.fromtimestamp(state.last_success, UTC) if state.last_success else None,
+        overdue_s=overdue_s,
     )

@@ -2,7 +2,7 @@
 
 Between two scrapes, the node only increments counters. `collector.py` reads them at each scrape, together with values
 that the node has anyway. Each node has its own registry, and does not use the Prometheus library's global one. Metrics
-that etcd does not have begin with `raftkv_` (`raftkv_metrics.py`).
+that etcd does not have begin with `raftkv_` (`raftkv_metrics.py`, and `application.py` for queues and schedules).
 
 Differences from etcd:
 

@@ -20,13 +20,12 @@ from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from raftkv.pb.services import Method
 from raftkv.raft import RoleName
 from raftkv.server import Sources
-from raftkv.server.calls.long_reads import LongReadLimit
-from raftkv.server.calls.ranges import RangeReading
+from raftkv.server.inventory import Inventory
 from raftkv.server.last_drill import LastDrill
+from raftkv.server.metrics.application import ApplicationCollector
 from raftkv.server.metrics.names import CODE_NAMES, HELP, OUR_HELP
 from raftkv.server.metrics.raftkv_metrics import OwnCollector
-from raftkv.state.auth import THE_NODE
-from raftkv.state.machine import StateMachine
+from raftkv.server.own_reads import OwnReads
 from raftkv.version import ETCD_API_VERSION
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -37,7 +36,6 @@ NOT_ON_THE_CLIENTS_PORT = frozenset({"raftkv.peer.Peer"})
 
 ALL_KEYS: Final = RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
 WAIT_S: Final = 0.2
-COUNT_S: Final = 60.0
 
 
 class HealthCounts(Protocol):
@@ -53,7 +51,7 @@ class HealthCounts(Protocol):
 class Metrics:
     """The metrics of one node as text."""
 
-    def __init__(self, sources: Sources, health: HealthCounts) -> None:
+    def __init__(self, sources: Sources, health: HealthCounts, inventory: Inventory) -> None:
         self._node = sources.node
         self._registry = CollectorRegistry()
         self._keys = KeyCount(sources.node)
@@ -61,6 +59,8 @@ class Metrics:
         self._registry.register(self._collector)
         self._own = OwnCollector(sources)
         self._registry.register(self._own)
+        self._application = ApplicationCollector(sources, inventory)
+        self._registry.register(self._application)
         self._drill = LastDrill(sources.node, sources.machine)
         ProcessCollector(registry=self._registry)
 
@@ -69,7 +69,7 @@ class Metrics:
         # Apply committed log entries whose application was delayed because no client waits for them.
         with suppress(RequestError):
             await self._node.read_local(lambda _: None, timeout_s=SETTLE_S)
-        self._collector.key_count = await self._keys.look()
+        self._collector.key_count, _ = await asyncio.gather(self._keys.look(), self._application.look())
         self._own.drill = await self._drill.look()
         return generate_latest(self._registry), CONTENT_TYPE
 
@@ -78,8 +78,7 @@ class KeyCount:
     """Counts the keys. The first count reads the whole index, in steps between requests; later ones are fast."""
 
     def __init__(self, node: Node) -> None:
-        self._node = node
-        self._limit = LongReadLimit()
+        self._reads = OwnReads(node)
         self._counting: asyncio.Task[None] | None = None
         self._count = 0
 
@@ -91,18 +90,8 @@ class KeyCount:
         return self._count
 
     async def _count_keys(self) -> None:
-        with suppress(RequestError), self._limit.turn(COUNT_S) as turn:
-            reading = await self._node.read_local(_begin, timeout_s=COUNT_S)
-            if reading.is_long:
-                await reading.read_rest(self._node, turn)
-            self._count = RangeResponse.FromString(reading.response).count
-
-
-def _begin(machine: StateMachine) -> RangeReading:
-    """Begin to count on the apply thread. No client has sent this read, so the metrics do not count it."""
-    reading = RangeReading(machine, ALL_KEYS, THE_NODE)
-    machine.operation_counts.ranges -= 1
-    return reading
+        with suppress(RequestError):
+            self._count = RangeResponse.FromString(await self._reads.read(ALL_KEYS)).count
 
 
 class NodeCollector(Collector):

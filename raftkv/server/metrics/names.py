@@ -86,6 +86,12 @@ OUR_HELP = {
     "raftkv_writes_refused_total": "Writes that this member has refused because they would have waited too long.",
     "raftkv_peer_round_trip_seconds": "Shortest round-trip time to another member in the last few minutes.",
     "raftkv_certificate_end_timestamp_seconds": "Expiry time of this member's certificates, by flag and file.",
+    "raftkv_queue_jobs": "Jobs by state. Queues without their own label (see --metrics-names) are added up.",
+    "raftkv_queue_oldest_waiting_seconds": "Age of the oldest waiting job; 0 if none waits.",
+    "raftkv_queue_unattended_seconds": "Age of the oldest waiting job of a queue in which no job runs; otherwise 0.",
+    "raftkv_schedule_last_success_timestamp_seconds": "Period of a schedule's last successful run; 0 if there was none.",
+    "raftkv_schedule_overdue_seconds": "Time since a schedule should have had another successful run, or 0.",
+    "raftkv_application_truncated": "Whether there are more queues or schedules than the metrics cover.",
 }
 """Descriptions of metrics that etcd does not have, or has only with a flag."""
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import raftkv
-from raftkv.client.scheduling.periods import RunState
+from raftkv.client.scheduling.periods import Interval, RunState
 from raftkv.client.scheduling.registry import PREFIX, Registration, StoredSchedule, function_of, stored_schedules
 from raftkv.client.threads.forwarding import finished
 from tests.support import WAIT_S, wait_for
@@ -170,3 +170,35 @@ def test_a_schedule_of_an_earlier_release_is_listed_and_other_keys_are_not(kv: r
     assert found is not None
     assert (found.last_run, found.next_run, found.processes) == (datetime.fromtimestamp(LONG_AGO.at, UTC), None, 0)
     assert listed(kv, f"schedules/{name}-other") is None
+
+
+def test_a_run_that_was_given_up_is_no_success(kv: raftkv.Client, name: str) -> None:
+    kv.put(name, bytes(LONG_AGO))
+    with kv.every("1d", lambda _: 1 / 0, name=name, on_crash="skip"):
+        failing = wait_for(
+            lambda: (one := listed(kv, name)) and one.is_done and one.last_run != one.last_success and one
+        )
+    assert failing.last_success.timestamp() == LONG_AGO.at
+
+    with kv.every("1s", lambda _: None, name=name):
+        wait_for(lambda: (one := listed(kv, name)) and one.last_run == one.last_success and one.overdue_s == 0)
+
+
+@pytest.mark.parametrize(
+    ("state", "has_process", "last_success", "due"),
+    [
+        (RunState(630, 0, True, 0), True, 0, 660),
+        (RunState(600, 1, True, 1), False, 600, 660),
+        (RunState(600, 1, True, 1, changed_at=930), True, 600, 960),
+        (RunState(600, 1, True, 1).followed_by(900, 1, ""), True, 600, 960),
+        (RunState(600, 1, True, 1).followed_by(900, 1, ""), False, 600, 900),
+        (RunState(600, 5, True, 1, succeeded_at=60, failing_since=120).followed_by(660, 1, ""), True, 60, 120),
+    ],
+    ids=["new", "done", "changed", "running", "died", "failing"],
+)
+def test_a_stored_state_tells_the_last_success_and_when_the_next_is_due(
+    state: RunState, has_process: bool, last_success: int, due: int
+) -> None:
+    stored = RunState.parse(bytes(state))
+
+    assert (stored.last_success, stored.due(Interval(60), has_process=has_process)) == (last_success, due)

@@ -79,6 +79,7 @@ TRIED: dict[str, dict[str, str]] = {
         "test_a_leader_with_less_free_space_than_its_flag_transfers_its_leadership": "--watchdog-disk-free",
     },
     "server/gateway/test_serving.py": {"test_the_metrics_port_serves_only_metrics_and_probes": "--listen-metrics-urls"},
+    "server/metrics/test_application.py": {"test_metrics_describe_each_queue_and_schedule_by_name": "--metrics-names"},
     "server/services/test_idle_watches.py": {
         "test_an_idle_watch_gets_one_progress_notification_per_interval": "--watch-progress-notify-interval",
     },

@@ -1,0 +1,161 @@
+"""Finds the names of the queues, schedules and locks in this node's store, for its metrics and its live page.
+
+Nothing registers these names, because that would cost every request. The node searches its index instead: only when it
+is asked, in short steps between requests, and so rarely that a search takes a fiftieth of one processor at most. The
+names can therefore be outdated. Callers read the facts about each name with the functions of the command line.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import time
+from collections.abc import Awaitable, Callable, Generator, Iterable
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Final, Generic, TypeVar
+
+from raftkv.errors import RequestError
+from raftkv.node import Node
+from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.pb.job_keys import SCHEDULE_PREFIXES, queues_in, schedule_of
+from raftkv.pb.key_queue_requests import end_of, name_of
+from raftkv.server.calls.ranges import READ_WEIGHT
+from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.schema import VERSION
+from raftkv.state.mvcc.selection import SLICE_KEYS, select_slice
+from raftkv.state.mvcc.store import Store
+
+T = TypeVar("T")
+
+NAMES_MAX: Final = 1000
+"""A search ends when it has found more names."""
+PAUSE_FACTOR: Final = 50
+"""Work is repeated only after this multiple of its processor time."""
+STEP_PAUSE_FACTOR: Final = 3
+STEP_S: Final = 10.0
+LEASES_AT_ONCE: Final = 200
+MALFORMED: Final = (ValueError, TypeError, AttributeError, ArithmeticError, OSError, RecursionError)
+"""Raised by the functions that read a queue or a schedule, if its keys were written by something else."""
+
+Steps = Generator[Iterable[bytes | None], None, None]
+"""A search, which yields the names of each step. The store can change between two steps."""
+
+
+class Paced(Generic[T]):
+    """The last result of `work`, which returns it together with the processor time that it has taken."""
+
+    def __init__(self, work: Callable[[], Awaitable[tuple[T, float]]]) -> None:
+        self._work = work
+        self._task: asyncio.Task[None] | None = None
+        self._result: T | None = None
+        self._next_at = 0.0
+
+    async def look(self, wait_s: float | None) -> T | None:
+        """Repeat the work if that is due, and wait for it for a while. Returns None if there is no result yet, or if
+        the node could not read its store.
+        """
+        if self._task is None and time.monotonic() >= self._next_at:
+            self._task = asyncio.create_task(self._repeat(), name="raftkv-inventory")
+        if (task := self._task) is not None:
+            await asyncio.wait([task], timeout=wait_s)
+            if task.done():
+                task.result()
+        return self._result
+
+    async def _repeat(self) -> None:
+        try:
+            self._result, spent_s = await self._work()
+            self._next_at = time.monotonic() + PAUSE_FACTOR * spent_s
+        except RequestError:
+            self._result = None
+        finally:
+            self._task = None
+
+
+@dataclass(frozen=True, slots=True)
+class Names:
+    """The result of a search. `is_cut` is True if there are more than `NAMES_MAX`."""
+
+    names: list[bytes]
+    is_cut: bool
+
+
+class Inventory:
+    """The searches of one node, which all scrapes and open pages share."""
+
+    def __init__(self, node: Node) -> None:
+        self.queues, self.schedules, self.locks = (
+            Paced(partial(_search, node, steps)) for steps in (_queues, _schedules, _locks)
+        )
+
+
+async def import_client() -> None:
+    """Import the functions that describe the names. Most nodes never need them, and the event loop must not wait."""
+    for module in ("scheduling.queue_survey", "scheduling.registry", "coordination.lock_listing"):
+        await asyncio.to_thread(importlib.import_module, f"raftkv.client.{module}")
+
+
+async def walk(node: Node, search: Callable[[Store], Steps], names_max: int) -> tuple[list[bytes], float]:
+    """Run a search until it ends or has more than `names_max` names. Returns them, and its processor time."""
+    steps: Steps | None = None
+
+    def step(store: Store) -> tuple[list[bytes] | None, float]:
+        nonlocal steps
+        began, steps = time.thread_time(), steps or search(store)
+        found = next(steps, None)
+        return None if found is None else [name for name in found if name is not None], time.thread_time() - began
+
+    names: dict[bytes, None] = {}
+    spent_s = owed_s = 0.0
+    while len(names) <= names_max:
+        job = partial(StateMachine.inspect, read=step)
+        found, step_s = await node.read_local(job, timeout_s=STEP_S, weight=READ_WEIGHT)
+        spent_s, owed_s = spent_s + step_s, owed_s + STEP_PAUSE_FACTOR * step_s
+        if found is None:
+            break
+        names |= dict.fromkeys(found)
+        if owed_s >= 0.001:  # The resolution of the event loop's timers.
+            await asyncio.sleep(owed_s)
+            owed_s = 0.0
+    return list(names), spent_s
+
+
+async def _search(node: Node, search: Callable[[Store], Steps]) -> tuple[Names, float]:
+    names, spent_s = await walk(node, search, NAMES_MAX)
+    return Names(sorted(names[:NAMES_MAX]), len(names) > NAMES_MAX), spent_s
+
+
+def _queues(store: Store) -> Steps:
+    start: bytes | None = b""
+    while start is not None:
+        piece, start = select_slice(store, start, None, store.revision, SLICE_KEYS)
+        names, after_backlog = queues_in(piece.keys)
+        start = start and max(start, after_backlog)
+        yield names
+
+
+def _schedules(store: Store) -> Steps:
+    for prefix in SCHEDULE_PREFIXES:
+        start: bytes | None = prefix
+        while start is not None:
+            piece, start = select_slice(store, start, end_of(prefix), store.revision, SLICE_KEYS)
+            yield [schedule_of(key, VERSION.unpack(packed)[4]) for key, packed in piece.found]
+
+
+def _locks(store: Store) -> Steps:
+    """Read the keys of leases, except for the leases of keys with a TTL, which have most of them."""
+    for first, end in ((1, 2**63), (-(2**63), EVICTABLE_LEASES.start), (EVICTABLE_LEASES.stop, 0)):
+        ids = range(first, end)
+        while part := list(islice(store.leases.ids_in(ids), LEASES_AT_ONCE)):
+            found: list[bytes | None] = []
+            for lease in part:
+                ids = range(lease + 1, end)
+                if store.leases.expiries.get(lease) is None:
+                    found += [name_of(key, lease) for key in store.leases.keys(lease)]
+                if len(found) >= SLICE_KEYS:
+                    break
+            yield found
+            if not ids:
+                break

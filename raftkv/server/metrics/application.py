@@ -1,0 +1,136 @@
+"""Metrics about the job queues and the schedules of the application.
+
+`/metrics` needs no login, so only `--metrics-names` makes names appear as labels. All other queues share the label
+`queue=""`, which has the sum of their jobs and the greatest of their ages, and so do schedules. The alerts therefore
+work with and without names, and the number of series is bounded.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from raftkv.errors import Outcome, Unavailable
+from raftkv.server import Sources
+from raftkv.server.inventory import MALFORMED, Inventory, Paced, import_client
+from raftkv.server.metrics.names import OUR_HELP
+from raftkv.server.own_reads import OwnReads
+
+if TYPE_CHECKING:
+    from raftkv.client.scheduling.queue_survey import QueueSummary
+    from raftkv.client.scheduling.registry import StoredSchedule
+
+T = TypeVar("T", "QueueSummary", "StoredSchedule")
+
+NAMED_MAX: Final = 100
+"""Maximum number of queues, and of schedules, that have their own label."""
+LABEL_CHARACTERS_MAX: Final = 200
+STATES: Final = ("waiting", "running", "delayed", "failed")
+WAIT_S: Final = 0.2
+"""A scrape waits this long for new values, and then gets those of the previous one."""
+SPENT_S_MAX: Final = 1.2
+"""The measured time includes the requests that were served meanwhile. This limits the pause to a minute."""
+STALE_S: Final = 300.0
+
+
+@dataclass(slots=True)
+class Survey:
+    """The queues and schedules at the time `at`, by the monotonic clock. `cut` tells of each if some are missing."""
+
+    cut: dict[str, bool]
+    queues: list[QueueSummary] = field(default_factory=list)
+    schedules: list[StoredSchedule] = field(default_factory=list)
+    at: float = field(default_factory=time.monotonic)
+
+
+class ApplicationCollector(Collector):
+    """Collects on the event loop only. Await `look` before each collection."""
+
+    def __init__(self, sources: Sources, inventory: Inventory) -> None:
+        self._node = sources.node
+        self._inventory = inventory
+        self._reads = OwnReads(sources.node)
+        self._named_max = NAMED_MAX if sources.config.metrics_names else 0
+        self._paced = Paced(self._read)
+        self._survey: Survey | None = None
+
+    async def look(self) -> None:
+        """A member that does not serve reports nothing, because its store might be outdated."""
+        survey = await self._paced.look(WAIT_S) if self._node.serving.is_serving else None
+        self._survey = survey if survey is not None and time.monotonic() - survey.at < STALE_S else None
+
+    async def _read(self) -> tuple[Survey, float]:
+        queues, schedules = await self._inventory.queues.look(None), await self._inventory.schedules.look(None)
+        if queues is None or schedules is None:
+            raise Unavailable("the node could not search its store", outcome=Outcome.NOT_APPLIED)
+        survey = Survey({"queues": queues.is_cut, "schedules": schedules.is_cut})
+        if not (queues.names or schedules.names):
+            return survey, 0.0
+        await import_client()
+        from raftkv.client.scheduling.queue_survey import summary_of
+        from raftkv.client.scheduling.registry import stored_schedule
+
+        began = time.process_time()
+        for name in queues.names:
+            with suppress(*MALFORMED):
+                survey.queues += filter(None, [await summary_of(self._reads, name)])
+        for name in schedules.names:
+            with suppress(*MALFORMED):
+                survey.schedules += filter(None, [await stored_schedule(self._reads, name)])
+        return survey, min(time.process_time() - began, SPENT_S_MAX)
+
+    def describe(self) -> list[Metric]:
+        return []
+
+    def collect(self) -> Iterator[Metric]:
+        survey = self._survey or Survey({})
+        queues = _by_label(survey.queues, self._named_max) if self._survey else {}
+        yield from _of_queues(queues)
+        yield from _of_schedules(_by_label(survey.schedules, self._named_max))
+        cut = _family("application_truncated", "kind")
+        for kind, is_cut in survey.cut.items():
+            cut.add_metric((kind,), is_cut)
+        yield cut
+
+
+def _by_label(found: Sequence[T], named_max: int) -> dict[str, list[T]]:
+    groups: defaultdict[str, list[T]] = defaultdict(list, {"": []})
+    for position, one in enumerate(found):
+        groups[one.name[:LABEL_CHARACTERS_MAX] if position < named_max else ""].append(one)
+    return groups
+
+
+def _of_queues(groups: dict[str, list[QueueSummary]]) -> Iterator[Metric]:
+    jobs = _family("queue_jobs", "queue", "state")
+    oldest, unattended = _family("queue_oldest_waiting_seconds", "queue"), _family("queue_unattended_seconds", "queue")
+    for label, queues in groups.items():
+        for state in STATES:
+            jobs.add_metric((label, state), sum(one.counts[state] for one in queues))
+        oldest.add_metric((label,), max((one.oldest_waiting_s or 0 for one in queues), default=0))
+        idle = (one for one in queues if not one.counts["running"])
+        unattended.add_metric((label,), max((one.oldest_waiting_s or 0 for one in idle), default=0))
+    yield from (jobs, oldest, unattended)
+
+
+def _of_schedules(groups: dict[str, list[StoredSchedule]]) -> Iterator[Metric]:
+    succeeded = _family("schedule_last_success_timestamp_seconds", "schedule")
+    overdue = _family("schedule_overdue_seconds", "schedule")
+    for label, schedules in groups.items():
+        if schedules:
+            succeeded.add_metric(
+                (label,), min(one.last_success.timestamp() if one.last_success else 0 for one in schedules)
+            )
+        if known := [one.overdue_s for one in schedules if one.overdue_s is not None]:
+            overdue.add_metric((label,), max(known))
+    yield from (succeeded, overdue)
+
+
+def _family(name: str, *labels: str) -> GaugeMetricFamily:
+    return GaugeMetricFamily(f"raftkv_{name}", OUR_HELP[f"raftkv_{name}"], labels=labels)
