@@ -52,7 +52,7 @@ def answers_of(sources: Sources) -> Answers:
     probes = Probes(sources)
     inventory = Inventory(sources.node)
     render = Metrics(sources, probes, inventory).render
-    clients = with_page(sources, client_answer(sources, probes, render))
+    clients = with_page(sources, inventory, client_answer(sources, probes, render))
     return Answers(clients=clients, monitors=metrics_answer(probes, render))
 
 

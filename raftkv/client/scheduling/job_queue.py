@@ -20,7 +20,7 @@ from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
 from raftkv.client.scheduling.jobs import AsyncJob, Job
 from raftkv.client.scheduling.worker import Worker
-from raftkv.client.sending import SendingClient
+from raftkv.client.sending import Requester, SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.threads.loop_calls import countdown
@@ -91,12 +91,7 @@ class Jobs:
         return job
 
     async def _add(self, request: rpc_pb2.TxnRequest, timeout: float | None) -> bool:
-        """Send a request of `JobStore.add` or `JobStore.retry`, and return whether it has added the job."""
-        send = self._client.sender.send
-        done = await send(calls.txn(request), timeout)
-        for index in (item for found in ranges_in(done) for item in found.items):
-            done = await send(calls.txn(self._store.despite_leftover(request, index)), timeout)
-        return done.succeeded
+        return await _add(self._client.sender, self._store, request, timeout)
 
     def _reader(self, timeout: float | None) -> JobReader:
         return JobReader(self._client.sender, self._store, timeout)
@@ -196,8 +191,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """Return a failed job to the queue, with all its attempts. Returns False if no failed job has this ID, or if an
         unfinished job has it too.
         """
-        found = await self._reader(timeout).find(job_id, "failed")
-        return found is not None and await self._add(self._store.retry(*found), timeout)
+        return await retry_job(self._client.sender, self._store, job_id, timeout)
 
     async def delete(self, job_id: str, *, state: JobState | None = None, timeout: float | None = None) -> bool:
         """Delete the job that `find` returns, and return False if there is none. If the job is running, its worker gets
@@ -246,6 +240,20 @@ class JobQueue(Jobs, Iterator[Job]):
         if (job := finished(self._take(None, is_loop=True))) is None:
             raise StopIteration
         return _delivered(Job, job)
+
+
+async def retry_job(sender: Requester, store: JobStore, job_id: str, timeout: float | None) -> bool:
+    """See `AsyncJobQueue.retry`."""
+    found = await JobReader(sender, store, timeout).find(job_id, "failed")
+    return found is not None and await _add(sender, store, store.retry(*found), timeout)
+
+
+async def _add(sender: Requester, store: JobStore, request: rpc_pb2.TxnRequest, timeout: float | None) -> bool:
+    """Send a request of `JobStore.add` or `JobStore.retry`, and return whether it has added the job."""
+    done = await sender.send(calls.txn(request), timeout)
+    for index in (item for found in ranges_in(done) for item in found.items):
+        done = await sender.send(calls.txn(store.despite_leftover(request, index)), timeout)
+    return done.succeeded
 
 
 def _delivered(kind: type[J], arguments: tuple[Any, ...]) -> J:

@@ -5,8 +5,9 @@
          │── GET /page/live ──┼──► observer.py         once a second while a page is open: a report of every member,
          │   server-sent      │                        the time of a linearizable read, and the last failovers,
          │   events           │                        explained as by `raftkv why`
-         │── POST /page/drill ┴──► drills.py           only with --enable-drills
-         └── POST /v3/… ─────────► the JSON gateway    keys and leases use etcd's API
+         │── POST /page/drill ┼──► drills.py           only with --enable-drills
+         │── POST /page/… ────┴──► application.py      folders, search, queues, locks and schedules
+         └── POST /v3/… ─────────► the JSON gateway    values and leases use etcd's API
 
 The page has no build step. Stored data is inserted as text, never as markup, and the content security policy allows
 only the page's own files. The node asks the other members at their peer ports. If it fails, the page switches to

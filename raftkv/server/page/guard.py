@@ -75,7 +75,7 @@ def _place(origin: str) -> str:
         return ""
 
 
-class _Caller:
+class PageCall:
     """Implements `net.listeners.call.Call` for the page. As in the JSON gateway, client certificates are ignored."""
 
     def __init__(self, exchange: Exchange) -> None:
@@ -97,7 +97,7 @@ async def login_wanted(sources: Sources, exchange: Exchange, path: str) -> str:
     if rpc is None or rpc.unary is None:
         return ""  # This port does not serve the method.
     try:
-        await rpc.unary(b"", _Caller(exchange))
+        await rpc.unary(b"", PageCall(exchange))
     except RequestError as error:
         if error.code in NOT_LET_IN:
             return error.message

@@ -6,15 +6,18 @@ import asyncio
 import json
 import re
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from importlib.resources import files
 from typing import Final
 
-from raftkv.errors import RequestError
+from raftkv.errors import Code, InvalidArgument, RequestError
 from raftkv.net.listeners.exchange import Answer, Exchange, Headers, MalformedBody
 from raftkv.pb import paths
 from raftkv.server import Sources
+from raftkv.server.inventory import MALFORMED, Inventory
+from raftkv.server.page.application import QUESTIONS, Application, Json, Question
 from raftkv.server.page.drills import Drills, NotDone
-from raftkv.server.page.guard import login_wanted, own_names, refusal
+from raftkv.server.page.guard import PageCall, login_wanted, own_names, refusal
 from raftkv.server.page.observer import Observer, event
 
 BELOW: Final = "/page/"
@@ -23,7 +26,10 @@ LOOKS_A_LOGIN: Final = 30
 """The login is checked again after this many updates. Each check renews the token, so an open page stays logged in."""
 WATCHING_MAX: Final = 32
 """Maximum number of open pages per node. Each open page uses a connection and a few kilobytes a second."""
-BODY_BYTES_MAX: Final = 4096
+DRILL_BYTES_MAX: Final = 4096
+QUESTION_BYTES_MAX: Final = 64 * 1024
+STATUSES: Final = {Code.INVALID_ARGUMENT: 400, Code.OUT_OF_RANGE: 400, Code.PERMISSION_DENIED: 403}
+"""The errors that a repetition would get, too."""
 TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
 JSON: Final = ("Content-Type", "application/json")
 EVENTS: Final = ("Content-Type", "text/event-stream")
@@ -44,9 +50,9 @@ COMMON: Final[Headers] = (
 _PLACE: Final = re.compile(r"https?://[A-Za-z0-9.:\[\]-]+")
 
 
-def with_page(sources: Sources, others: Answer) -> Answer:
+def with_page(sources: Sources, inventory: Inventory, others: Answer) -> Answer:
     """Return a handler that serves the page at `/` and `/page/`, and passes all other requests to `others`."""
-    page = Page(sources)
+    page = Page(sources, inventory)
 
     async def answer(exchange: Exchange) -> None:
         if (exchange.path == "/" and exchange.method in ("GET", "HEAD")) or exchange.path.startswith(BELOW):
@@ -60,14 +66,16 @@ def with_page(sources: Sources, others: Answer) -> Answer:
 class Page:
     """Serves the live page of one node."""
 
-    def __init__(self, sources: Sources) -> None:
+    def __init__(self, sources: Sources, inventory: Inventory) -> None:
         self._sources = sources
+        self._inventory = inventory
         self._files = static_files()
         self._observer = Observer(sources)
         self._drills = Drills(sources)
         self._watching = 0
         self._live = {("GET", "live"): (self._show, paths.NODE_REPORT), ("POST", "drill"): (self._drill, paths.BREAK)}
         """The handler for each HTTP method and path, and the gRPC method that the user must be allowed to call."""
+        self._live |= {("POST", name): (self._ask, paths.NODE_REPORT) for name in QUESTIONS}
 
     async def answer(self, exchange: Exchange) -> None:
         name = "index.html" if exchange.path == "/" else exchange.path.removeprefix(BELOW)
@@ -137,17 +145,40 @@ class Page:
             return True
 
     async def _drill(self, exchange: Exchange) -> None:
-        body = b""
         try:
-            while len(body) <= BODY_BYTES_MAX and (piece := await exchange.read()):
-                body += piece
-            if len(body) > BODY_BYTES_MAX:
-                raise NotDone(f"the request is larger than {BODY_BYTES_MAX} bytes")
-            did = await self._drills.make(body)
-        except (NotDone, MalformedBody) as error:
-            await exchange.respond(400, [*COMMON, JSON], json.dumps({"message": str(error)}).encode())
+            did = await self._drills.make(await _body(exchange, DRILL_BYTES_MAX))
+        except (NotDone, InvalidArgument) as error:
+            await _respond(exchange, 400, {"message": str(error)})
         else:
-            await exchange.respond(200, [*COMMON, JSON], json.dumps({"did": did}).encode())
+            await _respond(exchange, 200, {"did": did})
+
+    async def _ask(self, exchange: Exchange) -> None:
+        application = Application(self._sources, self._inventory, PageCall(exchange))
+        try:
+            question = Question.parse(await _body(exchange, QUESTION_BYTES_MAX))
+            found = await QUESTIONS[exchange.path.removeprefix(BELOW)](application, question)
+        except RequestError as error:
+            await _respond(exchange, STATUSES.get(error.code, 503), {"message": error.message, "code": int(error.code)})
+        except MALFORMED as error:
+            await _respond(exchange, 400, {"message": f"these keys were not written by raftkv's client: {error}"})
+        else:
+            await _respond(exchange, 200, found)
+
+
+async def _body(exchange: Exchange, bytes_max: int) -> bytes:
+    body = b""
+    try:
+        while len(body) <= bytes_max and (piece := await exchange.read()):
+            body += piece
+    except MalformedBody as error:
+        raise InvalidArgument(str(error)) from None
+    if len(body) > bytes_max:
+        raise InvalidArgument(f"the request is larger than {bytes_max} bytes")
+    return body
+
+
+async def _respond(exchange: Exchange, status: int, answer: Json) -> None:
+    await exchange.respond(status, [*COMMON, JSON], json.dumps(answer, default=datetime.isoformat).encode())
 
 
 async def _refuse(exchange: Exchange, status: int, why: str) -> None:

@@ -175,10 +175,10 @@ def test_a_schedule_of_an_earlier_release_is_listed_and_other_keys_are_not(kv: r
 def test_a_run_that_was_given_up_is_no_success(kv: raftkv.Client, name: str) -> None:
     kv.put(name, bytes(LONG_AGO))
     with kv.every("1d", lambda _: 1 / 0, name=name, on_crash="skip"):
-        failing = wait_for(
-            lambda: (one := listed(kv, name)) and one.is_done and one.last_run != one.last_success and one
-        )
-    assert failing.last_success.timestamp() == LONG_AGO.at
+        wait_for(lambda: (one := listed(kv, name)) and one.is_done and one.last_run != one.last_success)
+    failing = listed(kv, name)
+    assert failing is not None
+    assert failing.last_success == datetime.fromtimestamp(LONG_AGO.at, UTC)
 
     with kv.every("1s", lambda _: None, name=name):
         wait_for(lambda: (one := listed(kv, name)) and one.last_run == one.last_success and one.overdue_s == 0)

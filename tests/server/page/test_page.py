@@ -104,13 +104,14 @@ def test_the_page_restores_a_deleted_key(cluster: LocalCluster, browser: Browser
     before = kv.delete("page/gone").revision
     kv.put("page/gone", "third")
     browser.go(page_of(cluster, cluster.wait_for_leader()))
-    browser.click("#keys li button", "page/gone")
+    browser.click("#keys li button", "page/")
+    browser.click("#keys li button", "gone")
 
     browser.see("#key .value", "third")
     browser.wait(lambda: len(browser.texts("#key .versions button")) == 3, "three versions")
 
     kv.delete("page/gone")
-    browser.click("#keys li button", "page/gone")
+    browser.click("#keys li button", "gone")
     wait_for(lambda: "now" not in browser.texts("#key .versions button"))
     browser.click("#key .versions button", f"revision {before - 1}")
     browser.see("#key .value", "second")

@@ -45,6 +45,7 @@ export function keep(parent, items, keyOf, make, update = () => {}) {
 }
 
 export const count = (number) => Math.round(number).toLocaleString("en");
+export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
 export function bytes(number) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];

@@ -1,67 +1,53 @@
-// Keys: listed by prefix, now or at a revision; each with its versions, which can be compared and restored.
+// One key with its versions, which can be compared, restored and edited.
 
-import { byId, bytes as sized, count, element, say } from "./dom.js";
+import { byId, bytes as sized, count, element } from "./dom.js";
+import { editableText, editor, failureOf, hasDraft, putIfUnchanged } from "./editor.js";
 import { answers, post } from "./server.js";
-import { difference, fromBase64, prefixEnd, toBase64, visible } from "./text.js";
+import { difference, fromBase64, visible } from "./text.js";
 
-const PAGE = 100;
 const VERSIONS = 20;
 const SHOWN_CHARACTERS = 100_000;
-const FIRST = toBase64(Uint8Array.of(0));
 
-let listing = null;
-let hasFailed = false;
+let shown = null;
 
-export function openKeys() {
-  const form = document.querySelector("#keys form");
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    list();
-  });
-  byId("more").addEventListener("click", () => more());
-  list();
+const keepsDraft = () => hasDraft() && !confirm("Discard the text that you have not saved?");
+
+export function openKey(key, revision) {
+  if (!keepsDraft()) open(key, revision);
 }
 
-/** Repeat a listing that failed during an outage. */
-export function listAgain() {
-  if (hasFailed) list();
-}
-
-function list() {
-  const prefix = new TextEncoder().encode(byId("prefix").value);
-  listing = {
-    key: prefix.length ? toBase64(prefix) : FIRST,
-    range_end: toBase64(prefix.length ? prefixEnd(prefix) : Uint8Array.of(0)),
-    revision: Number(byId("revision").value) || 0,
+/** Show the form for a new key whose name begins as `name`. */
+export function createKey(name, onCreated) {
+  if (keepsDraft()) return;
+  const article = byId("key");
+  const onSaved = (key) => {
+    onCreated();
+    saved(key);
   };
-  document.querySelector("#keys ul").replaceChildren();
-  return more(true);
+  const onCancelled = () => {
+    article.replaceChildren();
+    article.hidden = true;
+  };
+  shown = null;
+  article.hidden = false;
+  article.replaceChildren(element("h3", {}, "New key"), editor({ name, compared, onSaved, onCancelled }));
+  const field = article.querySelector("input");
+  field.focus();
+  field.setSelectionRange(name.length, name.length);
 }
 
-async function more(isFirst = false) {
-  const asked = listing;
-  let found;
-  hasFailed = false;
-  try {
-    found = await post("/v3/kv/range", { ...asked, limit: PAGE, keys_only: true });
-  } catch (error) {
-    hasFailed = isFirst;
-    say(byId("count"), error.message);
-    return;
-  }
-  if (asked !== listing) return; // A newer search has replaced this one.
-  const keys = (found.kvs ?? []).map((one) => one.key);
-  document.querySelector("#keys ul").append(...keys.map((key) => element("li", {}, entry(key, asked.revision))));
-  if (isFirst) say(byId("count"), found.count ? `${count(found.count)} key${found.count === "1" ? "" : "s"}` : "no keys");
-  byId("more").hidden = !found.more;
-  if (keys.length) listing.key = toBase64(Uint8Array.of(...fromBase64(keys.at(-1)), 0));
+function edit(article, { key, current }) {
+  article.replaceChildren(title(key), editor({ item: current, compared, onSaved: saved, onCancelled: () => open(key) }));
+  article.querySelector("textarea").focus();
 }
 
-function entry(key, revision) {
-  const text = visible(fromBase64(key));
-  const button = element("button", { class: "key", title: text, onclick: () => open(key, revision) }, text);
-  button.dataset.key = key;
-  return button;
+async function saved(key) {
+  await open(key);
+  byId("key").append(element("p", { role: "status", class: "good" }, "Saved."));
+}
+
+function compared(draft, current) {
+  return element("div", {}, element("p", { class: "soft" }, "Your text would change the stored value like this:"), valueOf(current, draft));
 }
 
 async function get(key, revision = 0) {
@@ -76,19 +62,22 @@ async function open(key, revision = 0) {
     else button.removeAttribute("aria-current");
   }
   const article = byId("key");
+  const asked = (shown = {}); // A slow answer must not replace another key, or a text that is being edited.
   article.hidden = false;
+  article.replaceChildren(title(key));
   try {
     const { item: found } = await get(key, revision);
     const item = found ?? (revision ? undefined : (await lastBeforeDeletions(key)).at(-1));
+    if (asked !== shown) return;
     if (!item) {
       article.replaceChildren(title(key), element("p", {}, "The key has been deleted."));
       return;
     }
     const versions = [item, ...(await earlier(key, item))];
     const current = revision ? (await get(key)).item : found;
-    draw(article, { key, versions, current, chosen: versions[0] });
+    if (asked === shown) draw(article, { key, versions, current, chosen: versions[0] });
   } catch (error) {
-    article.replaceChildren(title(key), element("p", { class: "bad" }, error.message));
+    if (asked === shown) article.replaceChildren(title(key), element("p", { class: "bad" }, error.message));
   }
 }
 
@@ -147,6 +136,7 @@ function draw(article, state) {
     element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(article, state, version))),
     valueOf(chosen, isCurrent ? null : current),
     element("p", { hidden: isCurrent }, element("button", { id: "restore", onclick: () => restore(article, state) }, "Restore this version")),
+    element("p", { hidden: !isCurrent || editableText(chosen) === null }, element("button", { id: "edit", onclick: () => edit(article, state) }, "Edit")),
   );
 }
 
@@ -173,14 +163,12 @@ function readable(item) {
 
 /** Restore an old value, unless the key has changed since it was shown. */
 async function restore(article, { key, chosen, current }) {
-  const compare = { key, target: "MOD", result: "EQUAL", mod_revision: current?.mod_revision ?? "0" };
-  const put = { key, value: chosen.value ?? "", ignore_lease: Boolean(current) };
   try {
-    const { succeeded } = await post("/v3/kv/txn", { compare: [compare], success: [{ request_put: put }] });
+    const { succeeded } = await putIfUnchanged(key, chosen.value ?? "", current);
     await open(key);
     const said = succeeded ? `The value of revision ${chosen.mod_revision} was restored.` : "Not restored: the key has changed in the meantime.";
     article.append(element("p", { role: "status", class: succeeded ? "good" : "bad" }, said));
   } catch (error) {
-    article.append(element("p", { role: "alert", class: "bad" }, error.message));
+    article.append(element("p", { role: "alert", class: "bad" }, failureOf(error)));
   }
 }

@@ -1,9 +1,11 @@
 // Follows the cluster through the node that served the page, and switches to another node if that one fails.
 
 import { byId, duration } from "./dom.js";
+import { showApplication } from "./application.js";
 import { showBackup } from "./backup.js";
 import { showDrill } from "./drill.js";
-import { listAgain, openKeys } from "./keys.js";
+import { hasDraft } from "./editor.js";
+import { listAgain, openFolders } from "./folders.js";
 import { showLeases } from "./leases.js";
 import { Charts } from "./charts.js";
 import { showMembers, showState } from "./members.js";
@@ -31,6 +33,7 @@ function tell(name, data) {
     showDrill(data.drill);
     showBackup(data.backup);
     showLeases();
+    showApplication();
     if (data.has_quorum) listAgain();
   } else if (name === "stories") {
     showStories(data);
@@ -68,7 +71,7 @@ async function follow() {
     contact.className = "lost";
     contact.textContent = `This node has not answered for ${duration((Date.now() - lostAt) / 1000)}.`;
     byId("state").dataset.level = "unknown";
-    if (Date.now() - lostAt > ELSEWHERE_AFTER_MS) await goElsewhere();
+    if (Date.now() - lostAt > ELSEWHERE_AFTER_MS && !hasDraft()) await goElsewhere();
     await new Promise((later) => setTimeout(later, AGAIN_MS));
   }
 }
@@ -78,11 +81,11 @@ document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, dialog")) return;
   if (event.key === "/") {
     event.preventDefault();
-    byId("prefix").focus();
-  } else if (SECTIONS[event.key - 1]) {
-    SECTIONS[event.key - 1].click();
+    byId("search").focus();
+  } else {
+    SECTIONS[[..."1234567890"].indexOf(event.key)]?.click();
   }
 });
 
-openKeys();
+openFolders();
 follow();

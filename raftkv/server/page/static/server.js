@@ -22,8 +22,13 @@ function headers(more = {}) {
   return token ? { ...more, Authorization: token } : more;
 }
 
-/** Thrown with the server's error message. */
-export class Refused extends Error {}
+/** Thrown with the server's error message. If `isLasting`, the request had no effect, and would be refused again. */
+export class Refused extends Error {
+  constructor(message, status = 500) {
+    super(message);
+    this.isLasting = status < 500 && status !== 408 && status !== 499;
+  }
+}
 
 /** POST a JSON request, and return the JSON response. */
 export async function post(path, request) {
@@ -33,9 +38,10 @@ export async function post(path, request) {
       headers: headers({ "Content-Type": "application/json" }),
       body: JSON.stringify(request),
     });
-    const found = await answer.json().catch(() => ({}));
+    const isText = answer.headers.get("Content-Type")?.startsWith("text/plain");
+    const found = isText ? { message: await answer.text() } : await answer.json().catch(() => ({}));
     if (answer.ok) return found;
-    if (!needsLogin(answer, found)) throw new Refused(found.message ?? found.error ?? answer.statusText);
+    if (!needsLogin(answer, found)) throw new Refused(found.message ?? found.error ?? answer.statusText, answer.status);
     await logIn(found.message);
   }
 }

@@ -1,6 +1,6 @@
 // Bytes as text: invalid UTF-8 and invisible characters are written as \xNN.
 
-const strict = new TextDecoder("utf-8", { fatal: true });
+const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const UNSEEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\uffff]/gu;
 
 export function fromBase64(text) {
@@ -15,28 +15,24 @@ export function toBase64(bytes) {
 
 const escaped = (bytes) => [...bytes].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
 
-/** Decode UTF-8, or else escape all bytes that are not printable ASCII. */
-export function textOf(bytes) {
+/** Decode UTF-8; null for other bytes. */
+export function exactText(bytes) {
   try {
     return strict.decode(bytes);
   } catch {
-    return Array.from(bytes, (byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : escaped([byte]))).join("");
+    return null;
   }
 }
 
-/** Like `textOf`, but also escapes invisible characters, and those that change the direction of text. */
-export function visible(bytes) {
-  return textOf(bytes).replace(UNSEEN, (character) => escaped(new TextEncoder().encode(character)));
+/** Decode UTF-8, or else escape all bytes that are not printable ASCII. */
+export function textOf(bytes) {
+  return exactText(bytes) ?? Array.from(bytes, (byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : escaped([byte]))).join("");
 }
 
-/** The first key after all keys with this prefix; `\0` if there is none. */
-export function prefixEnd(bytes) {
-  const end = [...bytes];
-  while (end.length && end.at(-1) === 0xff) end.pop();
-  if (!end.length) return Uint8Array.of(0);
-  end[end.length - 1] += 1;
-  return Uint8Array.from(end);
-}
+/** Escape invisible characters, and those that change the direction of text. */
+export const visibleText = (text) => String(text).replace(UNSEEN, (character) => escaped(new TextEncoder().encode(character)));
+
+export const visible = (bytes) => visibleText(textOf(bytes));
 
 const LINES_MAX = 1000;
 

@@ -1,0 +1,204 @@
+"""Answers the page's requests about folders, queues, locks and schedules, with the functions of the command line.
+
+Every fact is read with the login of the page's user. The node's `Inventory` only proposes names, and a name is left out
+unless the user may read its keys. Keys and names that are sent back to the node travel in base64.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from raftkv.errors import Compacted, InvalidArgument, PermissionDenied
+from raftkv.folders import Entry, Listing
+from raftkv.net.listeners.call import Call
+from raftkv.pb import paths
+from raftkv.pb.key_ranges import WHOLE_END, prefix_end
+from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
+from raftkv.server import Sources
+from raftkv.server.inventory import MALFORMED, Inventory, Names, Paced, Steps, import_client, walk
+from raftkv.state.mvcc.selection import SLICE_KEYS, select_slice
+from raftkv.state.mvcc.store import Store
+
+if TYPE_CHECKING:
+    from raftkv.client.operation import Operation
+
+T = TypeVar("T")
+Json = dict[str, Any]
+
+ENTRIES_MAX: Final = 100
+ROWS_MAX: Final = 200
+FAILED_JOBS_MAX: Final = 50
+MEMBERS_MAX: Final = 20
+VALUE_BYTES_MAX: Final = 1000
+SEARCH_STEPS: Final = 200
+"""The browser continues a longer search with another request, so a search that nobody awaits ends soon."""
+NAMES_WAIT_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """The body of a request.
+
+    Attributes:
+        name: a prefix, or the name of a queue.
+        after: the entry after which a listing continues.
+        text: the text to search, or the ID of a job.
+    """
+
+    name: bytes
+    after: bytes
+    text: str
+    revision: int
+
+    @staticmethod
+    def parse(body: bytes) -> Question:
+        try:
+            asked = json.loads(body)
+            name, after = (base64.b64decode(asked.get(field, ""), validate=True) for field in ("name", "after"))
+            revision = RangeRequest(revision=asked.get("revision", 0)).revision
+            return Question(name, after, asked.get("text", "").encode().decode(), max(0, revision))
+        except MALFORMED:
+            expected = '{"name": BASE64, "after": BASE64, "text": TEXT, "revision": NUMBER}'
+            raise InvalidArgument(f"invalid request; expected: {expected}") from None
+
+
+class Application:
+    """Answers one request of the page. It is also the client's `Requester`, with the permissions of `call`."""
+
+    def __init__(self, sources: Sources, inventory: Inventory, call: Call) -> None:
+        self._sources = sources
+        self._inventory = inventory
+        self._call = call
+
+    async def send(self, operation: Operation[T], timeout: float | None) -> T:
+        kind = operation.kind.otherwise or operation.kind
+        return operation.convert(kind.parse(await self._unary(kind.path, operation.request)))
+
+    async def _unary(self, path: str, request: bytes) -> bytes:
+        unary = self._sources.services.rpcs[path].unary
+        assert unary is not None, f"{path} is a stream"
+        response = await unary(request, self._call)
+        return response if isinstance(response, bytes) else b"".join(response)
+
+    async def _range(self, request: RangeRequest, revision: int) -> RangeResponse:
+        request.revision = revision
+        return RangeResponse.FromString(await self._unary(paths.RANGE, request.SerializeToString()))
+
+    async def _count(self, asked: Question) -> RangeResponse:
+        request = RangeRequest(key=asked.name or b"\0", range_end=prefix_end(asked.name), count_only=True)
+        return await self._range(request, asked.revision)
+
+    async def folder(self, asked: Question) -> Json:
+        """List the next entries of one level."""
+        listing, entries = Listing(asked.name, after=asked.after), list[Entry]()
+        count = (await self._count(asked)).count
+        while len(entries) <= ENTRIES_MAX and (request := listing.next_request()) is not None:
+            entries += listing.got(await self._range(request, asked.revision))
+        return _listed(entries, count, None)
+
+    async def search(self, asked: Question) -> Json:
+        """List the next keys below a prefix whose rest contains a text, whatever the case of its ASCII letters."""
+        counted = await self._count(asked)  # This checks the permission and the revision.
+        text, end, searched = asked.text.encode().lower(), prefix_end(asked.name), list[bytes]()
+
+        def steps(store: Store) -> Steps:
+            start: bytes | None = max(asked.name, asked.after and asked.after + b"\0")
+            for _ in range(SEARCH_STEPS):
+                if 0 < asked.revision < store.compact_revision:
+                    raise Compacted("the revision was compacted during the search")
+                revision = min(asked.revision or store.revision, store.revision)
+                piece, start = select_slice(
+                    store, start or b"", None if end == WHOLE_END else end, revision, SLICE_KEYS
+                )
+                is_near = text in b"".join(piece.keys).lower()
+                yield [key for key in piece.keys if text in key[len(asked.name) :].lower()] if is_near else []
+                if start is None:
+                    return
+            searched.append((start or b"").removesuffix(b"\0"))
+
+        keys, _ = await walk(self._sources.node, steps, ENTRIES_MAX)
+        return _listed([Entry(key, is_folder=False) for key in keys], counted.count, next(iter(searched), None))
+
+    async def queues(self, _asked: Question) -> Json:
+        await import_client()
+        from raftkv.client.scheduling.queue_survey import summary_of
+
+        return await _table(self._inventory.queues, lambda name: summary_of(self, name))
+
+    async def schedules(self, _asked: Question) -> Json:
+        await import_client()
+        from raftkv.client.scheduling.registry import stored_schedule
+
+        return await _table(self._inventory.schedules, lambda name: stored_schedule(self, name))
+
+    async def locks(self, _asked: Question) -> Json:
+        await import_client()
+        from raftkv.client.coordination.lock_listing import read_lock
+
+        return await _table(self._inventory.locks, lambda name: read_lock(self, name, members_max=MEMBERS_MAX))
+
+    async def failed(self, asked: Question) -> Json:
+        """List the first failed jobs of a queue."""
+        await import_client()
+        from raftkv.client.scheduling.job_listing import JobInfo, JobReader
+        from raftkv.client.scheduling.job_store import JobStore
+
+        reader, jobs = JobReader(self, JobStore(asked.name), None), list[JobInfo]()
+        (area,) = reader.areas("failed")
+        while len(jobs) <= FAILED_JOBS_MAX and (page := await reader.page(*area)) is not None:
+            jobs += page
+        fields = ("id", "attempts", "failed_at", "worker", "error", "traceback")
+        rows = [
+            {field: getattr(job, field) for field in fields} | {"value": _base64(job.value[:VALUE_BYTES_MAX])}
+            for job in jobs[:FAILED_JOBS_MAX]
+        ]
+        return {"rows": rows, "is_cut": len(jobs) > FAILED_JOBS_MAX}
+
+    async def retry(self, asked: Question) -> Json:
+        await import_client()
+        from raftkv.client.scheduling.job_queue import retry_job
+        from raftkv.client.scheduling.job_store import JobStore
+
+        return {"is_retried": await retry_job(self, JobStore(asked.name), asked.text, None)}
+
+
+QUESTIONS: Final[dict[str, Callable[[Application, Question], Awaitable[Json]]]] = {
+    "folder": Application.folder,
+    "search": Application.search,
+    "queues": Application.queues,
+    "schedules": Application.schedules,
+    "locks": Application.locks,
+    "failed": Application.failed,
+    "retry": Application.retry,
+}
+"""The methods by the last part of their path."""
+
+
+async def _table(search: Paced[Names], describe: Callable[[bytes], Awaitable[Any]]) -> Json:
+    """Describe the names that the user may read. `rows` is None until the first search has ended."""
+    if (found := await search.look(NAMES_WAIT_S)) is None:
+        return {"rows": None}
+    rows: list[Json] = []
+    for name in found.names:
+        if len(rows) == ROWS_MAX:
+            return {"rows": rows, "is_cut": True}
+        with suppress(PermissionDenied, *MALFORMED):
+            if (described := await describe(name)) is not None:
+                rows.append(asdict(described) | {"key": _base64(name)})
+    return {"rows": rows, "is_cut": found.is_cut}
+
+
+def _listed(entries: list[Entry], count: int, searched: bytes | None) -> Json:
+    """`after` is where the next request continues; None at the end."""
+    after = entries[ENTRIES_MAX - 1].name if len(entries) > ENTRIES_MAX else searched
+    shown = [asdict(entry) | {"name": _base64(entry.name)} for entry in entries[:ENTRIES_MAX]]
+    return {"entries": shown, "count": count, "after": None if after is None else _base64(after)}
+
+
+def _base64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
