@@ -143,10 +143,8 @@ def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
             for event in response.events:
                 seen = event.kv.mod_revision
                 yield event.kv
-            # The header of every response has the current revision, even if further events follow. If the key does not
-            # exist any more, only a response without events shows that all events have arrived.
-            is_whole = seen >= latest if latest else not response.events
-            if is_whole and response.header.revision >= now.header.revision:
+            # If the key does not exist any more, only a response without events shows that all events have arrived.
+            if seen >= latest if latest else not response.events and response.header.revision >= now.header.revision:
                 break
 
 

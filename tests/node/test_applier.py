@@ -310,6 +310,26 @@ def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: 
     applier.work()
 
 
+def test_a_put_on_the_loop_does_not_overtake_an_earlier_job(tmp_path: Path) -> None:
+    """Otherwise, a new watch begins after a put that was sent later."""
+    machine = open_machine(tmp_path)
+    applier = ApplyQueue(machine, lambda event: isinstance(event, ApplierIdle) and event.hand_over(), wanted=US)
+    get(machine, b"key")  # The first use after a commit opens the transaction.
+    seen: list[bytes | None] = []
+    applier.observe(lambda _: None)
+    applier.work()
+
+    applier.pause()
+    applier.call(lambda machine: seen.append(get(machine, b"key")), lambda _: None)
+    assert applier.apply([batch(1, put(b"key"))])
+    applier.resume()
+    applier.finish()
+    while applier.work():
+        pass
+
+    assert seen == [None]
+
+
 def test_a_large_put_is_acknowledged_at_once_and_applied_on_the_thread(bench: Bench) -> None:
     bench.call(lambda machine: get(machine, b"key"))
     ran_on: list[int] = []

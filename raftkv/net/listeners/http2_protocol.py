@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, cast
@@ -71,6 +71,8 @@ class Http2Protocol(asyncio.Protocol):
         self._answer = answer
         self._traffic = traffic or Traffic()
         self._waiting: OrderedDict[GrpcCall, None] = OrderedDict()
+        self._streams_first = 0
+        """Number of requests on streams that later calls must not overtake."""
         self._unread_bytes = 0
         """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
         self.unsent_pieces_bytes = 0
@@ -217,6 +219,26 @@ class Http2Protocol(asyncio.Protocol):
 
     def begin(self, call: GrpcCall) -> None:
         """Execute a gRPC call. If the client reads its responses too slowly, the call waits before it is executed."""
+        if self._streams_first:
+            self._after_streams(self._begin_in_turn, call)
+        else:
+            self._begin_in_turn(call)
+
+    def let_stream_go_first(self) -> None:
+        """Delay new calls until the method of a stream has read the request that has just arrived."""
+        self._streams_first += 1
+        self._after_streams(self._stream_has_gone)
+
+    def _after_streams(self, do: Callable[..., None], *arguments: object) -> None:
+        """A new stream needs one iteration of the event loop to start its method, and one for the task that reads."""
+        self.loop.call_soon(self.loop.call_soon, do, *arguments)
+
+    def _stream_has_gone(self) -> None:
+        self._streams_first -= 1
+
+    def _begin_in_turn(self, call: GrpcCall) -> None:
+        if call.is_over:
+            return
         if self._waiting or self._unread_bytes > UNREAD_BYTES_MAX:
             self._waiting[call] = None
         else:

@@ -108,6 +108,7 @@ class Rpc:
         redirects: returns whether a call that is UNAVAILABLE and was not applied should get REFUSED_STREAM instead of
             the error. gRPC then repeats it once, at its next endpoint.
         message_bytes_max: maximum size of a gRPC request; None: the maximum of the port.
+        goes_first: whether `streaming` gets a request before later calls of the same connection begin.
     """
 
     method: Method
@@ -120,3 +121,4 @@ class Rpc:
     admit: Callable[[str], bool] | None = None
     redirects: Callable[[PendingCall], bool] | None = None
     message_bytes_max: int | None = None
+    goes_first: bool = False

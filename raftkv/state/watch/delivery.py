@@ -88,12 +88,15 @@ class Delivery:
         self._held = sum(map(len, self._wanted.values()))
         self._look_at = max(2 * self._held, self._limits.events_gathered)
 
-    def offer(self, group: WatcherGroup, revision: int, *, header_revision: int) -> Pieces:
-        """After all events of a revision were collected, add each watcher's events to the queue of its stream."""
+    def offer(self, group: WatcherGroup, revision: int) -> Pieces:
+        """After all events of a revision were collected, add each watcher's events to the queue of its stream.
+
+        The header of a response has the revision of its last event, because some clients resume after that revision.
+        """
         for watcher, events in self._wanted.items():
             is_there = watcher.group is group and watcher.next_revision <= revision
             if is_there and watcher.wants_events:
-                if watcher.outbox.offer(watcher, events, header_revision):
+                if watcher.outbox.offer(watcher, events, revision):
                     watcher.resume_revision = revision
                 else:
                     self._park(watcher, revision)

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from raftkv.errors import Outcome, Unavailable
 from raftkv.pb import rpc_pb2
 from raftkv.server.services.watch_feed import WatchFeed
 from raftkv.state.auth import UserTable
@@ -58,23 +57,17 @@ class Node:
         self.jobs: deque[Callable[[], None]] = deque()
         self.inbox: deque[Callable[[], None]] = deque()
         self.observer: Callable[[Machine], Any] | None = None
-        self.has_no_leader = False
+        self.put_count = 0
 
     def run(self, job: Callable[[Machine], Any], done: Callable[[Any], None] = lambda _: None) -> None:
         self.jobs.append(lambda: self.inbox.append(partial(done, job(self.machine))))
-
-    async def read(self, job: Callable[[Machine], Any], *, timeout_s: float) -> Any:
-        if self.has_no_leader:
-            raise Unavailable("no leader", outcome=Outcome.NOT_APPLIED)
-        found: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self.run(job, found.set_result)
-        return await found
 
     def observe(self, observer: Callable[[Machine], Any] | None) -> None:
         self.jobs.append(lambda: setattr(self, "observer", observer))
 
     def put(self, key: bytes) -> None:
         """Let the thread apply a put in its turn."""
+        self.put_count += 1
         self.jobs.append(partial(self._put, key))
 
     def _put(self, key: bytes) -> None:
@@ -86,7 +79,7 @@ class Node:
 @pytest.mark.parametrize("seed", range(40))
 async def test_the_watch_feed_reads_every_change_once_when_the_event_loop_is_slow(tmp_path: Path, seed: int) -> None:
     """Changes that are still on their way to the event loop must not count as delivered. Otherwise the feed reads on
-    too early and stops the node.
+    too early and stops the node. Each watch gets the revision of its arrival, however long it waits.
     """
     rng = random.Random(seed)
     store = Store(tmp_path, map_bytes=1 << 20)
@@ -96,8 +89,8 @@ async def test_the_watch_feed_reads_every_change_once_when_the_event_loop_is_slo
     feed.start()
     starts: list[int] = []
 
-    def create(start: int, acknowledged: int, revision: int, compact_revision: int) -> None:
-        assert revision >= acknowledged
+    def create(start: int, at_arrival: int, revision: int, compact_revision: int) -> None:
+        assert revision == at_arrival
         request = rpc_pb2.WatchCreateRequest(key=b"a", start_revision=start)
         hub.create(client.outbox, request, revision=revision, compact_revision=compact_revision)
         starts.append(start or revision + 1)
@@ -116,9 +109,8 @@ async def test_the_watch_feed_reads_every_change_once_when_the_event_loop_is_slo
         lambda: next_of(node.jobs),
         lambda: next_of(node.inbox),
         work,
-        lambda: feed.ask(partial(create, rng.choice([1, store.revision]), 0)),
-        lambda: feed.ask(partial(create, 0, store.revision), is_from_now=True),
-        lambda: setattr(node, "has_no_leader", rng.random() < 0.3),
+        lambda: feed.ask(partial(create, rng.choice([1, store.revision]), 1 + node.put_count)),
+        lambda: feed.ask(partial(create, 0, 1 + node.put_count)),
     ]
     for _ in range(300):
         rng.choice(actions)()

@@ -115,6 +115,20 @@ def test_the_created_response_has_the_revision_at_which_the_watch_starts(driver:
     assert client.events(0) == [(3, b"a", True)]
 
 
+def test_a_header_claims_no_event_that_a_watch_has_still_to_get(driver: Driver) -> None:
+    for _ in range(5):
+        driver.put(b"a", value=bytes(30_000))
+    driver.settle()
+    client = driver.open()
+
+    driver.create(client, b"a", start=1)
+    driver.settle(client)
+
+    told = [(one.header.revision, one.events[-1].kv.mod_revision) for one in client.read if one.events]
+    assert len(told) > 1
+    assert all(claimed == last for claimed, last in told), told
+
+
 def test_previous_values_are_sent_to_a_watch_created_after_the_change_was_read(driver: Driver) -> None:
     client = driver.open()
     driver.create(client, b"a")
