@@ -406,9 +406,7 @@ class Server:
                 async with asyncio.timeout_at(stop_at):
                     await self.node.wait_for_leader()
         await self._services.end_streams()
-        await asyncio.wait([draining], timeout=DRAIN_MIN_S)
-        while not draining.done() and not self.node.is_idle and loop.time() < stop_at:
-            await asyncio.wait([draining], timeout=0.01)
+        await asyncio.wait([draining], timeout=max(DRAIN_MIN_S, stop_at - loop.time()))
         self.node.stop()  # Stop the node before its connections close, so clients learn the outcome of their writes.
         await draining
         self.node.flight.stopped()

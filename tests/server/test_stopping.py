@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import resource
 import signal
+import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -90,6 +91,24 @@ def test_requests_waiting_at_a_stopping_node_get_their_outcome(servers: Servers)
     for answer in answers:
         assert answer.code == "UNAVAILABLE"
         assert (answer.text, answer.outcome) == ("etcdserver: server stopped", "not-applied"), answers
+
+
+def test_a_stopping_node_serves_a_write_that_is_still_on_its_way(servers: Servers) -> None:
+    serving = servers.start().ready()
+    host, _, port = serving.endpoint.rpartition(":")
+    body = b'{"key": "aw=="}'
+    with socket.create_connection((host, int(port)), timeout=WAIT_S) as caller, caller.makefile("rb") as answers:
+        caller.sendall(
+            b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n" % len(body)
+        )
+        assert b" 100 " in answers.readline()
+
+        serving.process.send_signal(signal.SIGTERM)
+        time.sleep(0.3)  # An idle node must not stop before its connections have drained.
+        caller.sendall(body)
+
+        assert b"HTTP/1.1 200 OK" in answers.read()
+    assert serving.stop(signal.SIGTERM) == 0
 
 
 def test_an_idle_batch_stream_ends_when_the_node_stops(servers: Servers) -> None:

@@ -37,6 +37,8 @@ LINGER_S = 2.0
 """Time for which the server keeps reading an unfinished request after it has sent the response. If it closed the
 connection at once, the client might see a connection error instead of the response.
 """
+LAST_REQUEST_S = 0.5
+"""Time for which a stopping server waits for a request that might be on its way, on a connection without one."""
 HALF_CLOSED_S = 2.0
 """Time limit for the response to a client that has closed its sending direction, in seconds. The server cannot detect
 whether a client that sends nothing more still waits for its response or has disconnected.
@@ -67,6 +69,7 @@ class Http1Protocol(asyncio.Protocol):
         self._is_deaf = False
         """Whether further data from the client is ignored."""
         self._is_lost = False
+        self._is_stopping = False
 
     @property
     def untaken_bytes(self) -> int:
@@ -74,11 +77,12 @@ class Http1Protocol(asyncio.Protocol):
         return self._flow.untaken_bytes
 
     def stop(self) -> None:
-        """Finish the current response, and close the connection."""
+        """Answer the current request, or one that arrives soon, and close the connection."""
+        self._is_stopping = True
         if self._exchange is not None:
             self._exchange.is_last = True
         else:
-            self._close()
+            self._after(LAST_REQUEST_S, self._close)
 
     def cut_off(self) -> None:
         """Cancel the current response, and close the connection."""
@@ -142,6 +146,7 @@ class Http1Protocol(asyncio.Protocol):
         self._after(None)
         self._is_head_begun = False
         self._exchange = exchange
+        exchange.is_last |= self._is_stopping
         self._task = self._loop.create_task(self._serve(exchange), name="raftkv-http")
         self._task.add_done_callback(self._served)  # This callback runs even if the task is cancelled before it begins.
 
@@ -152,7 +157,7 @@ class Http1Protocol(asyncio.Protocol):
         return short or Http1Exchange(head, flow, connection=connection, identity=identity)
 
     def _wait_for_head(self) -> None:
-        if self._flow.received and not self._is_head_begun:
+        if self._flow.received and not (self._is_head_begun or self._is_stopping):
             self._is_head_begun = True
             self._after(HEAD_S, self._close)
 
@@ -182,7 +187,7 @@ class Http1Protocol(asyncio.Protocol):
             self._transport.abort()
         elif exchange.allows_another:
             exchange.leave()
-            self._after(KEEPALIVE_S, self._close)
+            self._after(LAST_REQUEST_S if self._is_stopping else KEEPALIVE_S, self._close)
             self._next_request()
         elif exchange.is_read:
             self._close()

@@ -21,7 +21,7 @@ from typing import Final, cast
 from raftkv.net.addresses import is_tls
 from raftkv.net.http2.frames import PREFACE
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
-from raftkv.net.listeners.http1 import Http1Protocol
+from raftkv.net.listeners.http1 import LAST_REQUEST_S, Http1Protocol
 from raftkv.net.listeners.http2_protocol import Http2Protocol, Traffic, connection_name
 from raftkv.net.listeners.ports import BACKLOG, bound_sockets
 from raftkv.net.listeners.rpc import Rpc
@@ -93,6 +93,7 @@ class Listener:
         self._servers: list[asyncio.Server | TlsServer] = []
         self._connections: dict[_UnidentifiedConnection, asyncio.Transport] = {}
         self._connections_max = 0
+        self._is_closed = False
         self.log_once = LogOnce()
         self._all_gone = asyncio.Event()
 
@@ -111,7 +112,7 @@ class Listener:
 
     async def open(self) -> None:
         """Accept connections."""
-        self._connections_max = _connections_max()
+        self._connections_max, self._is_closed = _connections_max(), False
         loop = asyncio.get_running_loop()
         while self._sockets:
             bound, context = self._sockets.pop()
@@ -127,11 +128,17 @@ class Listener:
         """Stop accepting, and end the calls that remain after `grace_s`. May be called twice, or without `open`."""
         while self._sockets:
             self._sockets.pop()[0].close()
-        while self._servers:
-            self._servers.pop().close()
+        servers, self._servers = self._servers, []
+        for server in servers:
+            server.close()
         for newcomer in list(self._connections):
             newcomer.stop()
-        if await self._all_gone_within(grace_s):
+        now = asyncio.get_running_loop().time
+        end = now() + grace_s
+        handshakes_s = min(grace_s, LAST_REQUEST_S)
+        await asyncio.gather(*(one.end_handshakes(handshakes_s) for one in servers if isinstance(one, TlsServer)))
+        self._is_closed = True
+        if await self._all_gone_within(end - now()):
             return
         for newcomer in list(self._connections):
             newcomer.cut_off()
@@ -163,7 +170,7 @@ class Listener:
         """Register a connection. Returns False if there are too many connections, or if the listener has closed
         meanwhile.
         """
-        if not self._servers:
+        if self._is_closed:
             return False
         if len(self._connections) >= self._connections_max:
             self.log_once(
@@ -171,6 +178,8 @@ class Listener:
             )
             return False
         self._connections[newcomer] = transport
+        if not self._servers:
+            newcomer.stop()
         return True
 
     def gone(self, newcomer: _UnidentifiedConnection) -> None:
@@ -184,6 +193,7 @@ class _UnidentifiedConnection(asyncio.Protocol):
     def __init__(self, listener: Listener) -> None:
         self._listener = listener
         self._first = b""
+        self._is_stopping = False
         self._served: ServedConnection | None = None
         self._identity: Identity | None = None
 
@@ -225,6 +235,8 @@ class _UnidentifiedConnection(asyncio.Protocol):
         protocol.connection_made(self._transport)
         protocol.data_received(self._first)
         self._first = b""
+        if self._is_stopping:
+            protocol.stop()
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._silence.cancel()
@@ -235,8 +247,10 @@ class _UnidentifiedConnection(asyncio.Protocol):
         return 0 if self._served is None else self._served.untaken_bytes
 
     def stop(self) -> None:
+        self._is_stopping = True
         if self._served is None:
-            self._transport.close()
+            self._silence.cancel()
+            self._silence = asyncio.get_running_loop().call_later(LAST_REQUEST_S, self._transport.abort)
         else:
             self._served.stop()
 

@@ -50,10 +50,18 @@ class TlsServer:
         self._accepting = asyncio.create_task(self._accept())
 
     def close(self) -> None:
-        """Accept no more connections, and end the handshakes in progress."""
-        for task in (self._accepting, *self._handshakes):
-            task.cancel()
+        """Accept no more connections. `end_handshakes` must follow."""
+        self._accepting.cancel()
         self._socket.close()
+
+    async def end_handshakes(self, grace_s: float) -> None:
+        """End the handshakes that are still in progress after `grace_s`."""
+        try:
+            if self._handshakes:
+                await asyncio.wait(self._handshakes, timeout=grace_s)
+        finally:
+            for task in self._handshakes:
+                task.cancel()
 
     async def _accept(self) -> None:
         loop = asyncio.get_running_loop()

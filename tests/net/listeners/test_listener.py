@@ -127,6 +127,44 @@ async def test_a_client_that_still_sends_while_the_port_closes_gets_its_last_res
     writer.close()
 
 
+@pytest.mark.parametrize("state", ["new", "half sent", "used", "in its handshake"])
+async def test_a_closing_port_answers_a_request_that_is_on_its_way(state, tmp_path, monkeypatch):
+    for module in ("listener", "http1"):
+        monkeypatch.setattr(f"raftkv.net.listeners.{module}.LAST_REQUEST_S", PROGRAM_S)
+    ca, port, request = Authority(tmp_path), free_port(), REQUESTS["HTTP/1.1"]
+    certificate, key = ca.issue("server", hosts=["127.0.0.1"])
+    url = f"{'https' if state == 'in its handshake' else 'http'}://127.0.0.1:{port}"
+    tls = open_tls(ServerConfig(listen_client_urls=(url,), tls=TlsConfig(cert_file=certificate, key_file=key)))
+    listener = Listener([url], flag="--test", answer=lambda exchange: exchange.respond(200, ()), tls=tls)
+    listener.bind()
+    await listener.open()
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    if state == "used":
+        writer.write(request)
+        await reader.readuntil(b"\r\n\r\n")
+    sent = 5 if state == "half sent" else 0
+    writer.write(request[:sent])
+    await turns()
+
+    closing = asyncio.create_task(listener.close(PROGRAM_S))
+    await turns()
+    if state == "in its handshake":
+        await writer.start_tls(ssl.create_default_context(cafile=ca.file), server_hostname="127.0.0.1")
+    writer.write(request[sent:])
+
+    head = await reader.readuntil(b"\r\n\r\n")
+    assert head.startswith(b"HTTP/1.1 200")
+    assert b"Connection: close" in head
+    writer.close()
+    await closing
+
+
+async def turns() -> None:
+    """Let the listener handle all that has arrived on the loopback interface."""
+    for _ in range(20):
+        await asyncio.sleep(0.001)
+
+
 async def test_connections_beyond_the_limit_are_logged_once(monkeypatch, caplog):
     monkeypatch.setattr("raftkv.net.listeners.listener._connections_max", lambda: 0)
     port = free_port()
