@@ -26,6 +26,8 @@ ELECTION_S: Final = 1.5
 """Further time for an election after such a gap, if this member reaches a quorum again."""
 LEADERLESS_TIMEOUTS: Final = 3
 """Calls that require a leader wait for at least this many election timeouts, as streams do in etcd."""
+DEFRAGMENTING_S: Final = 1.0
+"""After a defragmentation of this length, balancers are told to use another member, as `/readyz` tells them."""
 ISOLATED: Final = "it is cut off from the other members"
 NO_QUORUM: Final = "it cannot reach a quorum"
 
@@ -51,7 +53,7 @@ class Serving:
 
     def __init__(self, *, timeout_s: float) -> None:
         self._leaderless_max_s = max(REFUSE_AFTER_S + ELECTION_S, LEADERLESS_TIMEOUTS * timeout_s)
-        self._leaderless_s = 0.0
+        self._leaderless_s = self._defragmenting_s = 0.0
         self._has_had_leader = False
         self._listeners: list[Callable[[], None]] = []
         self.reason = self.refusal = ""
@@ -61,6 +63,7 @@ class Serving:
     def is_serving(self) -> bool:
         """The answer for balancers. It stays True in a short stall, or they might have no member left."""
         is_withdrawn = self.is_leaderless or self.is_data_wrong or self.is_stopping
+        is_withdrawn |= self.is_defragmenting and self._defragmenting_s >= DEFRAGMENTING_S
         return self._has_had_leader and not self.refusal and not is_withdrawn
 
     @property
@@ -90,6 +93,7 @@ class Serving:
         before, was_refusing = (self.reason, self.refusal, self.is_leaderless), bool(self.refusal)
         self._has_had_leader |= has_leader
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + passed_s
+        self._defragmenting_s = self._defragmenting_s + passed_s if self.is_defragmenting else 0.0
         self.reason, self.refusal = trouble.reason, ""
         if self.reason and (was_refusing or trouble.waited_s >= REFUSE_AFTER_S):
             self.refusal = NO_LEADER if self.is_cut_off else self.advice

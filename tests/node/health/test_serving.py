@@ -59,3 +59,19 @@ def test_a_member_does_not_serve_before_its_first_leader_or_with_wrong_data():
 
     assert not serving.is_serving
     assert not Serving(timeout_s=0.3).is_serving
+
+
+def test_balancers_are_sent_away_during_a_long_defragmentation_but_nothing_is_refused():
+    serving, states = after(0, ""), []
+
+    for is_defragmenting in (True, True, False, True):
+        serving.is_defragmenting = is_defragmenting
+        serving.tick(0.6, Trouble(), has_leader=True)
+        states.append((serving.is_serving, serving.refusal))
+
+    assert states == [(True, ""), (False, ""), (True, ""), (True, "")]
+
+
+def test_a_member_that_is_cut_off_refuses_in_time_for_a_lease_of_seven_seconds():
+    """The README names this TTL. A renewal after a third of it needs half a second at the next member."""
+    assert after(7 * 2 / 3 - 0.5, ISOLATED).stream_refusal(requires_leader=False, resumes=False)
