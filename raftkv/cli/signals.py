@@ -39,12 +39,13 @@ def interruptible() -> Iterator[None]:
 
 
 @contextmanager
-def undisturbed() -> Iterator[None]:
-    """Ignore SIGINT and SIGTERM while a child command runs. The child still reacts to them: it does not inherit this
-    no-op handler, as it would inherit SIG_IGN.
+def undisturbed() -> Iterator[set[int]]:
+    """Only collect SIGINT and SIGTERM in the yielded set while a child command runs. The child still reacts to them: it
+    does not inherit this handler, as it would inherit SIG_IGN.
     """
-    with _handled_by(lambda _number, _frame: None):
-        yield
+    received: set[int] = set()
+    with _handled_by(lambda number, _frame: received.add(number)):
+        yield received
 
 
 @contextmanager

@@ -130,6 +130,31 @@ def processes_with(variable: str, value: str) -> list[ProcessRef]:
     return [process for process in found if process.alive and process.pid != os.getpid()]
 
 
+def family_of(pid: int) -> list[ProcessRef]:
+    """Return a process and its descendants, parents first. A daemon, whose parent has ended, is not among them."""
+    children: dict[int, list[int]] = {}
+    for child, parent in _parents():
+        children.setdefault(parent, []).append(child)
+    family = [pid]
+    for member in family:
+        family += children.pop(member, [])
+    return [ProcessRef.of(member) for member in family]
+
+
+def _parents() -> Iterator[tuple[int, int]]:
+    """Yield the ID of each process, and that of its parent."""
+    if not _PROC.joinpath("self").exists():
+        for line in _ps("ax", "-o", "pid=", "-o", "ppid=").splitlines():
+            pid, parent = line.split()
+            yield int(pid), int(parent)
+        return
+    for entry in _PROC.glob("[0-9]*"):
+        try:
+            yield int(entry.name), int((entry / "stat").read_bytes().rpartition(b")")[2].split()[1])
+        except OSError:
+            continue  # The process has ended.
+
+
 def _environments() -> Iterator[tuple[int, list[bytes]]]:
     """Yield the ID and the environment of each process. Without /proc, the words of its command are included."""
     if not _PROC.joinpath("self").exists():

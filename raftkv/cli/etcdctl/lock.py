@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import math
 import os
+import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -25,6 +29,7 @@ from raftkv.cli.signals import (
 )
 from raftkv.errors import RequestError
 from raftkv.pb import paths
+from raftkv.system.process import ProcessRef, family_of
 
 if TYPE_CHECKING:
     from raftkv.client import Lock
@@ -35,6 +40,10 @@ raftkv lock deploy make deploy                  hold the lock while `make deploy
 raftkv lock deploy -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'
 """
 KILLED = 255
+KILL_AFTER_S = 10.0
+"""Time between SIGTERM and SIGKILL for a command whose lock is lost."""
+LOOK_S = 0.05
+LOST = "the lock was lost while the command ran"
 
 
 class CommandFailed(Failure):
@@ -63,9 +72,14 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
     The lock is held while COMMAND runs, or else until Ctrl-C. Write `--` before a COMMAND that has flags. Its
     environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. The latter is a fencing token: it increases with every new
     holder, so a system that COMMAND writes to can reject requests with an older one.
+
+    If the lock is lost, COMMAND and its child processes get SIGTERM, and SIGKILL ten seconds later. The exit code is
+    then 1. SIGTERM is passed on to them, and the lock is held until they have ended.
     """
     from raftkv.cli.printers import printer
 
+    if hint := _hint(arguments):
+        click.echo(f'note: this takes a lock named "{arguments[0]}"; {hint}', err=True)
     show = printer(settings, "get")
     with client_of(settings) as client:
         held = client.lock(os.fsencode(arguments[0]), ttl=ttl if ttl > 0 else DEFAULT_TTL_S)
@@ -89,20 +103,31 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
             raise Failure("session expired")
 
 
+def _hint(arguments: Sequence[str]) -> str:
+    """Name the right command if a lock's name looks like a subcommand. Scripts may use such names, so it is no error."""
+    match arguments:
+        case ["list" | "ls"]:
+            return "`raftkv locks` lists locks"
+        case ["release" | "unlock", name] if not shutil.which(name):
+            return f"`raftkv locks release {name}` frees a lock"
+    return ""
+
+
 def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
     """Run a command while the lock is held, and release the lock afterwards.
 
     Raises:
         CommandFailed: the command has failed. The exception has the exit code of the command, even if the lock could
             not be released.
-        Failure: the command could not be started.
+        Failure: the command could not be started, or the lock was lost.
         RequestError: the command succeeded, but the lock could not be released.
     """
     sys.stdout.flush()
-    with undisturbed():
-        failed = _failure_of(command, {b"ETCD_LOCK_KEY": held.key, b"ETCD_LOCK_REV": b"%d" % revision})
+    with undisturbed() as signals:
+        variables = {b"ETCD_LOCK_KEY": held.key, b"ETCD_LOCK_REV": b"%d" % revision}
+        failed = _failure_of(command, variables, held, signals)
         if held.lost.is_set():
-            click.echo("the lock was lost while the command ran", err=True)
+            failed = Failure(LOST)
         try:
             held.release()
         except RequestError as error:
@@ -113,16 +138,54 @@ def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
         raise failed
 
 
-def _failure_of(command: Sequence[str], variables: dict[bytes, bytes]) -> Failure | None:
+def _failure_of(command: Sequence[str], variables: dict[bytes, bytes], held: Lock, signals: set[int]) -> Failure | None:
     try:
-        status = subprocess.run(  # noqa: S603 - asked for
-            list(command), env=dict(os.environb) | variables, stdin=subprocess.DEVNULL, check=False
-        ).returncode
+        process = subprocess.Popen(  # noqa: S603 - asked for
+            list(command), env=dict(os.environb) | variables, stdin=subprocess.DEVNULL
+        )
     except FileNotFoundError:
         quoted = goformat.quote(os.fsencode(command[0])).decode()
         return Failure(f"exec: {quoted}: executable file not found in $PATH")
     except OSError as error:
         return Failure(f"fork/exec {command[0]}: {(error.strerror or str(error)).lower()}")
+    status = _supervise(process, held, signals)
     if status < 0:
         return CommandFailed(f"signal: {(signal.strsignal(-status) or str(-status)).lower()}", KILLED)
     return CommandFailed(f"exit status {status}", status) if status else None
+
+
+def _supervise(process: subprocess.Popen[bytes], held: Lock, signals: set[int]) -> int:
+    """Wait until the command, and each of its processes that was told to end, has ended. Returns its status.
+
+    The command stays in this process group, so that Ctrl-C reaches it, and it can ask for passwords on the terminal.
+    """
+    ending = [ProcessRef.of(process.pid)]
+    kill_at: float | None = None
+    while process.poll() is None or any(one.alive for one in ending):
+        if kill_at is None and held.lost.is_set():
+            click.echo("the lock is lost, so the command is ended", err=True)
+            kill_at = time.monotonic() + KILL_AFTER_S
+            signals.add(signal.SIGTERM)
+        if signal.SIGTERM in signals:
+            signals.remove(signal.SIGTERM)
+            ending = _signal_families(ending, signal.SIGTERM)
+        if kill_at is not None and time.monotonic() >= kill_at:
+            kill_at = math.inf
+            ending = _signal_families(ending, signal.SIGKILL)
+        if process.returncode is not None:
+            time.sleep(LOOK_S)
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(LOOK_S)
+    return process.returncode
+
+
+def _signal_families(heads: Sequence[ProcessRef], number: signal.Signals) -> list[ProcessRef]:
+    """Signal processes and their descendants, because a shell passes no signal on. Returns all of them."""
+    found: dict[ProcessRef, None] = {}
+    for head in heads:
+        if head not in found and head.alive:
+            found |= dict.fromkeys(family_of(head.pid))
+    for one in found:
+        with suppress(PermissionError):  # `sudo` signals its own command.
+            one.send(number)
+    return list(found)
