@@ -54,6 +54,14 @@ _IN_SECTIONS = {
     "peer-allowed-hostnames": "peer-cert-allowed-hostname",
 }
 """Exceptions to `SECTIONS`: maps a section's prefix plus a key to the real name of the flag."""
+ETCD_TLS_KEYS = (
+    *("cert-file", "key-file", "client-cert-file", "client-key-file", "client-cert-auth", "trusted-ca-file", "ca-file"),
+    *("auto-tls", "allowed-cn", "allowed-hostname", "skip-client-san-verification"),
+)
+"""The keys that any release of etcd from 3.0 to 3.7 accepts in these sections, in upper or lower case.
+
+Source: `securityConfig` in etcd's embed/config.go. Up to 3.3, `ca-file` is another name of `trusted-ca-file`.
+"""
 NUMERIC_TYPES = ("integer", "duration", "retention")
 """Names of the flag types that accept numbers."""
 WHOLE_DIGITS_MAX = 30
@@ -175,13 +183,21 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
     given: list[Given] = []
     notes: list[str] = []
     line_of_name: dict[str, int] = {}
-    for key, value, line in _entries(file):
-        name = f"--{key}"
+    entries = list(_entries(file))
+    names_with_values = {_flag_name(section, key) for section, key, value, _ in entries if any(value)}
+    for section, key, value, line in entries:
+        name = _flag_name(section, key)
         where = f"{file.value}, line {line}"
         if name in line_of_name:
-            raise ConfigError(f"{where}: {key}: is already set in line {line_of_name[name]}")
+            raise ConfigError(f"{where}: {name.removeprefix('--')}: is already set in line {line_of_name[name]}")
         line_of_name[name] = line
+        if section and key == "ca-file" and _flag_name(section, "trusted-ca-file") not in names_with_values:
+            name = _flag_name(section, "trusted-ca-file")
         option = options.get(name)
+        if section and option is None:
+            if any(value):
+                notes.append(_without_effect(section, key, where))
+            continue
         if option is None or option.is_eager or name == CONFIG_FILE:
             known = [one.removeprefix("--") for one in options if one.startswith("--")]
             notes.append(f"{where}: {key} is unknown, and has no effect{_nearest(key, '', known)}")
@@ -196,6 +212,24 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
     return given, notes
 
 
+def _flag_name(section: str, key: str) -> str:
+    name = SECTIONS.get(section, "") + key
+    return f"--{_IN_SECTIONS.get(name, name) if section else name}"
+
+
+def _without_effect(section: str, key: str, where: str) -> str:
+    """Return the warning for one of etcd's TLS keys that has no flag here.
+
+    Raises:
+        ConfigError: the key is unknown. If it is misspelt, the port might be open to anybody.
+    """
+    if key not in ETCD_TLS_KEYS:
+        hint = _nearest(key, "", ETCD_TLS_KEYS) or f"; allowed: {', '.join(ETCD_TLS_KEYS)}"
+        raise ConfigError(f"{where}: {key} is unknown in {section}{hint}")
+    reason = "trusted-ca-file replaces it" if key == "ca-file" else "raftkv does not support it there"
+    return f"{where}: {key} in {section} has no effect, because {reason}"
+
+
 def _without_exponent(text: str) -> str:
     """Expand a whole number in exponent notation, such as Helm's `8.589934592e+09`. Other text is unchanged."""
     try:
@@ -206,8 +240,8 @@ def _without_exponent(text: str) -> str:
     return str(int(number)) if is_whole else text
 
 
-def _entries(file: Given) -> Iterator[tuple[str, list[str], int]]:
-    """Yield the flag, the values and the line number of each entry in the file, also within sections."""
+def _entries(file: Given) -> Iterator[tuple[str, str, list[str], int]]:
+    """Yield the section (or an empty string), the key, the values and the line number of each entry in the file."""
     import yaml  # Most nodes have no configuration file, and do not need this import.
 
     called = file.where or file.name
@@ -231,10 +265,9 @@ def _entries(file: Given) -> Iterator[tuple[str, list[str], int]]:
     for key, node in _pairs(root, path):
         if key.value in SECTIONS:
             for inner, value in _pairs(node, path):
-                name = SECTIONS[key.value] + inner.value
-                yield _IN_SECTIONS.get(name, name), _values(inner, value, path), inner.start_mark.line + 1
+                yield key.value, inner.value.lower(), _values(inner, value, path), inner.start_mark.line + 1
         else:
-            yield key.value, _values(key, node, path), key.start_mark.line + 1
+            yield "", key.value, _values(key, node, path), key.start_mark.line + 1
 
 
 def _without_tabs(text: str) -> str:

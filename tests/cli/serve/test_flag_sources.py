@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.etcd_flags import Given
-from raftkv.cli.serve.flag_sources import CONFIG_FILE, NUMERIC_TYPES, from_file, gather
+from raftkv.cli.serve.flag_sources import CONFIG_FILE, ETCD_TLS_KEYS, NUMERIC_TYPES, SECTIONS, from_file, gather
 from raftkv.errors import ConfigError
 
 OPTIONS = {
@@ -238,3 +238,27 @@ def test_a_malformed_configuration_file_is_refused_with_the_line(tmp_path: Path,
 def test_a_missing_configuration_file_is_refused() -> None:
     with pytest.raises(ConfigError, match=r"^--config-file: gone.yml: No such file or directory$"):
         gather([CONFIG_FILE, "gone.yml"], OPTIONS, {})
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+def test_a_misspelt_key_for_tls_is_an_error(tmp_path: Path, section: str) -> None:
+    with pytest.raises(ConfigError, match=f"line 2: trusted-ca is unknown in {section}; did you mean trusted-ca-file"):
+        read(tmp_path / "etcd.yml", f"{section}:\n  trusted-ca: ca.pem\n".encode())
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+@pytest.mark.parametrize("key", [*ETCD_TLS_KEYS, "Cert-File"])
+def test_no_tls_key_of_any_etcd_is_unknown(tmp_path: Path, section: str, key: str) -> None:
+    given, notes = read(tmp_path / "etcd.yml", f"{section}:\n  {key}: true\n".encode())
+
+    assert len(given) + len(notes) == 1
+    assert "unknown" not in "".join(notes)
+
+
+@pytest.mark.parametrize(("newer", "trusted"), [("", "old.pem"), ("new.pem", "new.pem")])
+def test_ca_file_of_an_old_etcd_counts_unless_there_is_a_trusted_ca_file(tmp_path, newer, trusted):
+    text = f"client-transport-security:\n  ca-file: old.pem\n  trusted-ca-file: {newer}\n"
+
+    given, _ = read(tmp_path / "etcd.yml", text.encode())
+
+    assert [(one.name, one.value) for one in given] == [("--trusted-ca-file", trusted)]
