@@ -49,11 +49,17 @@ class Condition:
         raise TypeError("a condition is compared by the server; pass it to when(), one argument per condition")
 
 
+_NOT_READ = "kv[key] reads nothing, and is only for conditions of a transaction; use kv.get(key)"
+
+
 class Operand:
     """One attribute of a key. Comparing an attribute with `==`, `!=`, `<` or `>` creates a `Condition`."""
 
     __slots__ = ("_field", "_key")
     __hash__ = None  # type: ignore[assignment]
+
+    def __bool__(self) -> bool:
+        raise TypeError(_NOT_READ)
 
     def __init__(self, key: bytes, field: str) -> None:
         self._key = key
@@ -99,6 +105,9 @@ class KeyReference:
 
     def __repr__(self) -> str:
         return f"<raftkv key {self._key!r}: for conditions of a transaction; kv.get reads it>"
+
+    def __bool__(self) -> bool:
+        raise TypeError(_NOT_READ)
 
     @property
     def value(self) -> Operand:

@@ -40,6 +40,12 @@ def test_a_transaction_condition_has_no_truth_value() -> None:
         bool(key.version == 0 and key.lease == 0)
 
 
+@pytest.mark.parametrize("reference", [KeyReference("k"), KeyReference("k").value])
+def test_a_key_of_a_condition_has_no_truth_value(reference: object) -> None:
+    with pytest.raises(TypeError, match=r"use kv\.get"):
+        bool(reference)
+
+
 def test_a_transaction_condition_must_compare_equal_types() -> None:
     with pytest.raises(TypeError, match="version is compared with an int"):
         _ = KeyReference("k").version == "1"
