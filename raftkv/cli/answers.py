@@ -9,7 +9,9 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from raftkv.cli.clients import caller_of
+from raftkv.cli.goformat import quote
 from raftkv.cli.options import Settings
+from raftkv.errors import PermissionDenied
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -18,7 +20,19 @@ if TYPE_CHECKING:
 def call(settings: Settings, path: str, request: Message | None = None, /, **fields: Any) -> Any:
     """Send one request like `Caller.call`, on a connection of its own."""
     with caller_of(settings) as caller:
-        return caller.call(path, request, **fields)
+        try:
+            return caller.call(path, request, **fields)
+        except PermissionDenied as error:
+            error.add_note(_denial(settings, path, fields.get("key") or getattr(request, "key", b"")))
+            raise
+
+
+def _denial(settings: Settings, path: str, key: bytes) -> str:
+    """Say who was denied what, which etcd's error text leaves out."""
+    user = "" if settings.auth_jwt_token else settings.user.partition(":")[0]
+    who = f"user {user}" if user else "the user of this token or certificate"
+    what = path.rpartition("/")[2] + (f" of {quote(key).decode()}" if key else "")
+    return f"no role of {who} allows this request: {what}"
 
 
 def call_each(settings: Settings, endpoints: Iterable[str], path: str, /, **fields: Any) -> list[Any]:

@@ -102,16 +102,19 @@ def create(ctx: click.Context, members: tuple[str, ...], clients: tuple[str, ...
     is_new = not (files.path / AUTHORITY).exists()
     for name, addresses_of in hosts.items():
         files.add_member(name, addresses_of)
-    for client in clients or (("root",) if is_new else ()):
+    clients = clients or (("root",) if is_new else ())
+    for client in clients:
         files.add_client(client)
     if hosts:
         click.echo(f"Copy {files.path}/NAME to member NAME, and start it there with https:// URLs and\n{MEMBER_FLAGS}")
-    click.echo(f"Clients need --cacert ca.pem --cert client.pem --key client.key from {files.path}/NAME")
+    if clients:
+        folders = " or ".join(f"{files.path}/{client}" for client in clients)
+        click.echo(f"Clients need --cacert ca.pem --cert client.pem --key client.key from {folders}")
     if is_new:
         click.echo(f"Keep {files.path}/{AUTHORITY} safe: it can make certificates for anybody")
 
 
-MEMBER_FLAGS = """  --cert-file=node.pem --key-file=node.key --trusted-ca-file=ca.pem
+MEMBER_FLAGS = """  --cert-file=node.pem --key-file=node.key --trusted-ca-file=ca.pem --client-cert-auth
   --peer-cert-file=peer.pem --peer-key-file=peer.key --peer-trusted-ca-file=peer-ca.pem"""
 
 

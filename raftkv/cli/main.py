@@ -12,6 +12,7 @@ import click
 from raftkv.cli.exits import AlreadyReported, Exit
 from raftkv.cli.goformat import quote
 from raftkv.cli.lazy import Lazy, LazyGroup
+from raftkv.cli.options import GLOBAL_OPTIONS
 from raftkv.cli.version import show_version
 from raftkv.errors import ConfigError, RaftkvError, Unreachable
 from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
@@ -100,6 +101,7 @@ EXTRA_BY_MODULE = {
     "yaml": "server",
 }
 
+WRONG_PORT = "; this is not a port for clients: --endpoints needs 2379 by default, and 2380 is for members"
 COMPLETION_VARIABLE = "_RAFTKV_COMPLETE"  # The shell's completion script sets this environment variable.
 
 EXAMPLES = """
@@ -167,7 +169,10 @@ def run(arguments: Sequence[str], obj: object = None) -> int:
         _, _, reason = error.message.partition(" (cannot connect")
         return report(f"cannot connect{reason.removesuffix(')')}" if reason else error.message, Exit.FAILED)
     except RaftkvError as error:
-        return report(str(error), Exit.FAILED)
+        for note in getattr(error, "__notes__", ()):  # The last line stays the same as that of etcdctl.
+            click.echo(note, err=True)
+        is_wrong_port = str(error).startswith("unknown service etcdserverpb.")
+        return report(f"{error}{WRONG_PORT if is_wrong_port else ''}", Exit.FAILED)
     except UnicodeEncodeError as error:  # A command-line argument is not valid UTF-8.
         return report(f"{quote(os.fsencode(error.object)).decode()} is not UTF-8", Exit.USAGE)
     except OSError as error:  # Usually, the output could not be written: other failures have their own exceptions.
@@ -221,9 +226,12 @@ def _unknown_flag(error: click.NoSuchOption) -> str:
         return f"unknown flag: {error.option_name}"
     options = [one for one in ctx.command.get_params(ctx) if isinstance(one, click.Option)]
     near = get_close_matches(error.option_name, [name for one in options for name in one.opts], n=1, cutoff=0.8)
-    guess = f"did you mean {near[0]}? " if near else ""
-    names = [long_name(one) for one in options if not one.hidden]
-    return f'unknown flag {error.option_name} for "{ctx.command_path}"; {guess}allowed: {", ".join(names)}'
+    names = [long_name(one) for one in options if not one.hidden and one not in GLOBAL_OPTIONS]
+    allowed = f"allowed: {', '.join(names)}"
+    if any(one in GLOBAL_OPTIONS for one in options):
+        allowed += ", and the global flags that --help shows"
+    hint = f"did you mean {near[0]}?" if near else allowed
+    return f'unknown flag {error.option_name} for "{ctx.command_path}"; {hint}'
 
 
 def _missing(error: click.MissingParameter) -> str:

@@ -144,3 +144,10 @@ def test_a_key_that_root_renews_keeps_its_owner(tmp_path):
     CertificateDirectory(tmp_path).renew()
 
     assert (tmp_path / "app/client.key").stat().st_uid == 4000
+
+
+def test_the_printed_flags_let_the_certificate_in_the_printed_folder_log_in(tmp_path: Path, raftkv: Command) -> None:
+    printed = raftkv("cert", "create", f"--dir={tmp_path}", "n1=127.0.0.1").out.decode()
+
+    assert "--client-cert-auth" in printed.split()
+    assert Path(printed.partition("client.key from ")[2].splitlines()[0], "client.pem").exists()

@@ -267,3 +267,10 @@ def test_discovery_by_srv_records_is_refused(raftkv: Command) -> None:
 
 def test_each_command_is_in_one_section_of_the_help():
     assert sorted(" ".join(SECTIONS.values()).split()) == sorted(COMMANDS)
+
+
+def test_a_mistyped_flag_gets_a_guess_or_only_the_flags_of_its_command(raftkv: Command) -> None:
+    assert (
+        raftkv("get", "a", "--prefx").err == b'Error: unknown flag --prefx for "raftkv get"; did you mean --prefix?\n'
+    )
+    assert b"--endpoints" not in raftkv("get", "a", "--nope").err

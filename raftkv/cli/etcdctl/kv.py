@@ -11,7 +11,8 @@ import click
 from raftkv.cli.answers import call, show_answer
 from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl import requests
-from raftkv.cli.exits import bad_arguments
+from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.goformat import quote
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Lifetime, OneOf, Settings, flag
 from raftkv.errors import Outcome, RequestError
@@ -37,7 +38,7 @@ raftkv get greeting --rev 4 --raw | raftkv put greeting
 DEL_EXAMPLES = """
 raftkv del greeting
 raftkv del users/ --prefix --prev-kv
-raftkv del a m                                  all keys from a (inclusive) to m (exclusive)
+raftkv del a m --range                          all keys from a (inclusive) to m (exclusive)
 """
 COMPACTION_EXAMPLES = """
 raftkv compaction 1234
@@ -164,15 +165,26 @@ def _print_raw(response: rpc_pb2.RangeResponse) -> None:
 @flag("--prefix", help="Delete all keys with the prefix KEY.")
 @flag("--from-key", help="Delete all keys greater than or equal to KEY, compared byte by byte.")
 @flag("--prev-kv", help="Also print the deleted keys and their values.")
-@flag(
-    "--range",
-    help="No effect; in etcdctl, this flag skips the waiting time before a range is deleted.",
-)
+@flag("--range", help="Delete the keys from KEY up to RANGE_END without a question or a warning.")
 def delete(settings: Settings, arguments: tuple[str, ...], **options: Any) -> None:
-    """Delete a key, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys."""
-    options.pop("range")
+    """Delete a key, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys.
+
+    Two arguments are a range, and not two keys. Without --range, the command therefore asks in a terminal, and
+    otherwise warns.
+    """
+    is_meant = options.pop("range")
     request = requests.delete_request(arguments, **options)
+    if len(arguments) == 2 and request.range_end and not is_meant:
+        _warn_of_range(request)
     show_answer(settings, "delete", paths.DELETE_RANGE, request)
+
+
+def _warn_of_range(request: rpc_pb2.DeleteRangeRequest) -> None:
+    keys = f"every key from {quote(request.key).decode()} up to before {quote(request.range_end).decode()}"
+    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+        click.echo(f"warning: this deletes {keys}; --range confirms that, and `raftkv revert` puts keys back", err=True)
+    elif not click.confirm(f"Two arguments are a range. Delete {keys}?", err=True):
+        raise Failure("nothing was deleted; delete single keys one by one, or confirm a range with --range")
 
 
 @command("compaction", examples=COMPACTION_EXAMPLES)

@@ -49,8 +49,8 @@ def lease_grant(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Create a lease that expires after TTL seconds unless it is renewed. Prints the ID of the new lease."""
     try:
         ttl = goformat.parse_int(arguments[0])
-    except ValueError as error:
-        raise bad_arguments(f"bad TTL ({_go_error(arguments[0], error)})") from None
+    except ValueError:
+        raise bad_arguments(f'bad TTL "{arguments[0]}"; allowed: a number of seconds, such as 300') from None
     with _said("failed to grant lease"):
         show_answer(settings, "lease_grant", paths.LEASE_GRANT, TTL=ttl)
 
@@ -134,13 +134,10 @@ def lease_list(settings: Settings) -> None:
 def _lease_id(arguments: Sequence[str]) -> int:
     try:
         return goformat.parse_int(arguments[0], 16)
-    except ValueError as error:
-        reason = _go_error(arguments[0], error)
-        raise bad_arguments(f"bad lease ID arg ({reason}), expecting ID in Hex") from None
-
-
-def _go_error(text: str, error: ValueError) -> str:
-    return f'strconv.ParseInt: parsing "{text}": {error}'
+    except ValueError:
+        raise bad_arguments(
+            f'bad lease ID "{arguments[0]}"; allowed: a hexadecimal ID, as `raftkv lease list` prints it'
+        ) from None
 
 
 @contextmanager

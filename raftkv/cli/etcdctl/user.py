@@ -11,6 +11,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Flag, Settings, flag
+from raftkv.cli.text_input import lines_of
 from raftkv.pb import paths
 
 EXAMPLES = """
@@ -128,7 +129,7 @@ def new_password(name: str, *, interactive: bool) -> str:
         Failure: the two passwords differ.
     """
     if not interactive:
-        return sys.stdin.readline().rstrip("\n")
+        return next(lines_of(sys.stdin.buffer), "").rstrip("\r\n")
     if not sys.stdin.isatty():
         raise bad_arguments(
             f"there is no terminal to ask for a password of {name}; use --interactive=false, with the password on standard input"

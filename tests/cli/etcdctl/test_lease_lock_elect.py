@@ -92,16 +92,11 @@ def test_an_unsupported_format_of_lease_revoke_revokes_nothing(quiet_etcd: Etcd,
     "arguments",
     [
         ["grant"],
-        ["grant", "x"],
         ["grant", "99999999999"],
-        ["grant", "9" * 30],
         ["revoke"],
-        ["revoke", "zz"],
         ["revoke", "123"],
         ["timetolive"],
-        ["timetolive", "zz"],
         ["keep-alive"],
-        ["keep-alive", "zz"],
         ["keep-alive", "123"],
     ],
 )
@@ -110,6 +105,14 @@ def test_an_invalid_lease_id_is_refused_with_etcdctls_text(etcd: Etcd, raftkv: C
 
     assert (ours.code, ours.out) == (theirs.code, theirs.out)
     assert ours.err.splitlines()[-1:] == theirs.err.splitlines()[-1:]
+
+
+@pytest.mark.parametrize("words", ["grant 5m", f"grant {'9' * 30}", "revoke zz", "timetolive zz", "keep-alive zz"])
+def test_a_malformed_number_has_etcdctls_exit_code_and_says_what_is_allowed(etcd, raftkv, words):
+    theirs, ours = (run("--endpoints", etcd.endpoint, "lease", *words.split()) for run in (etcdctl, raftkv))
+
+    assert (ours.code, ours.out) == (theirs.code, theirs.out)
+    assert f'"{words.split()[1]}"; allowed: a '.encode() in ours.err
 
 
 @contextmanager

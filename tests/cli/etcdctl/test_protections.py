@@ -1,0 +1,128 @@
+"""Commands protect their user from a lost lock, a range that was not meant, and errors that explain nothing."""
+
+from __future__ import annotations
+
+import os
+import pty
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.cli.etcdctl import lock
+from raftkv.cli.exits import Failure
+from raftkv.system.process import ProcessRef
+from raftkv.testing import cluster
+from tests.cli.conftest import Command
+from tests.server.process import servers_in
+from tests.state.auth.signing_in import Side
+from tests.support import PROGRAM_S, free_port
+
+pytestmark = pytest.mark.long
+
+WORKER = "sh -c 'echo $$; exec sleep 600'; echo still works"
+"""A shell script whose child prints its process ID."""
+
+
+@pytest.fixture(scope="module")
+def endpoint() -> Iterator[str]:
+    with cluster(1) as one:
+        yield one.endpoints[0]
+
+
+@contextmanager
+def holding(endpoint: str, name: str) -> Iterator[tuple[subprocess.Popen[bytes], ProcessRef]]:
+    """Yield `raftkv lock`, and the child of its command."""
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "--ttl=60", name, "--"]
+    with subprocess.Popen([*command, "sh", "-c", WORKER], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        child = ProcessRef.of(int(process.stdout.readline()))
+        try:
+            yield process, child
+        finally:
+            process.kill()
+            child.send(signal.SIGKILL)
+
+
+def test_a_lost_lock_ends_the_command_with_its_children_and_fails(endpoint: str, raftkv: Command) -> None:
+    with holding(endpoint, "lost") as (process, child):
+        key = raftkv("--endpoints", endpoint, "get", "lost/", "--prefix", "--keys-only").out.decode().strip()
+
+        raftkv("--endpoints", endpoint, "lease", "revoke", key.removeprefix("lost/"))
+
+        out, err = process.communicate(timeout=PROGRAM_S)
+        assert (process.returncode, out, child.alive) == (1, b"", False)
+        assert err.endswith(b"Error: the lock was lost while the command ran\n")
+
+
+def test_sigterm_reaches_the_command_and_then_frees_the_lock(endpoint: str, raftkv: Command) -> None:
+    with holding(endpoint, "ended") as (process, child):
+        process.terminate()
+
+        assert process.communicate(timeout=PROGRAM_S) == (b"", b"Error: signal: terminated\n")
+        assert not child.alive
+    assert raftkv("--endpoints", endpoint, "get", "ended/", "--prefix").out == b""
+
+
+def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(tmp_path, monkeypatch):
+    monkeypatch.setattr(lock, "KILL_AFTER_S", 0.1)
+    ready, done = tmp_path / "ready", tmp_path / "done"
+    held = SimpleNamespace(key=b"n/1", lost=SimpleNamespace(is_set=ready.exists), release=lambda: None)
+
+    with pytest.raises(Failure, match="the lock was lost"):
+        lock.run_holding(held, 5, ["sh", "-c", f"trap '' TERM; touch {ready}; sleep 30; touch {done}"])
+
+    assert not done.exists()
+
+
+def test_a_lock_whose_name_looks_like_a_subcommand_names_the_right_command(endpoint: str, raftkv: Command) -> None:
+    mistaken = raftkv("--endpoints", endpoint, "lock", "release", "no-such-program")
+    meant = raftkv("--endpoints", endpoint, "lock", "release", "true")
+
+    assert b"`raftkv locks release no-such-program`" in mistaken.err
+    assert (meant.code, meant.err) == (0, b"")
+
+
+@pytest.mark.parametrize("flags", [[], ["--range"]])
+def test_a_script_deletes_a_range_and_is_warned_unless_it_confirms(endpoint, raftkv, flags):
+    raftkv("--endpoints", endpoint, "put", "b", "1")
+
+    deleted = raftkv("--endpoints", endpoint, "del", "a", "c", *flags)
+
+    assert (deleted.code, deleted.out) == (0, b"1\n")
+    assert (b"raftkv revert" in deleted.err) == (not flags)
+
+
+@pytest.mark.parametrize(("answer", "code", "left"), [(b"\n", 1, b"b\n1\n"), (b"y\n", 0, b"")])
+def test_a_range_is_deleted_in_a_terminal_only_after_a_yes(endpoint, raftkv, answer, code, left):
+    raftkv("--endpoints", endpoint, "put", "b", "1")
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, answer)
+
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "del", "a", "c"]
+    done = subprocess.run(command, stdin=terminal, stdout=terminal, stderr=terminal, timeout=PROGRAM_S, check=False)
+
+    os.close(keyboard)
+    os.close(terminal)
+    assert (done.returncode, raftkv("--endpoints", endpoint, "get", "b").out) == (code, left)
+
+
+def test_errors_name_the_wrong_port_and_the_denied_user_whose_password_had_crlf(tmp_path, raftkv):
+    peers = f"127.0.0.1:{free_port()}"
+    with servers_in(tmp_path) as servers:
+        urls = (f"--listen-peer-urls=http://{peers}", f"--initial-advertise-peer-urls=http://{peers}")
+        at = servers.start(*urls).ready().endpoint
+        raftkv("--endpoints", at, "user", "add", "bob", "--interactive=false", stdin=b"secret\r\n")
+        with closing(Side(at)) as side:
+            side.switch_on()
+
+        denied = raftkv("--endpoints", at, "--user", "bob:secret", "put", "mode", "red")
+        misled = raftkv("--endpoints", peers, "get", "mode")
+
+    assert (
+        denied.err == b'no role of user bob allows this request: Put of "mode"\nError: etcdserver: permission denied\n'
+    )
+    assert b"this is not a port for clients" in misled.err
