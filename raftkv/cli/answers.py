@@ -23,7 +23,7 @@ def call(settings: Settings, path: str, request: Message | None = None, /, **fie
         try:
             return caller.call(path, request, **fields)
         except PermissionDenied as error:
-            error.add_note(_denial(settings, path, fields.get("key") or getattr(request, "key", b"")))
+            error.add_note(_denial(settings, path, fields.get("key", getattr(request, "key", b""))))
             raise
 
 

@@ -108,7 +108,7 @@ def test_a_stopping_node_serves_a_write_that_is_still_on_its_way(servers: Server
         caller.sendall(body)
 
         assert b"HTTP/1.1 200 OK" in answers.read()
-    assert serving.stop(signal.SIGTERM) == 0
+    assert serving.process.wait(STOPS_WITHIN_S) == 0
 
 
 def test_an_idle_batch_stream_ends_when_the_node_stops(servers: Servers) -> None:

@@ -37,6 +37,7 @@ def hosts(tmp_path_factory):
 @pytest.fixture
 def stream(hosts, number):
     with closing(Api(hosts.nodes[number].endpoint)) as api, watching(api) as stream:
+        api.get(b"idle")  # Wait until the member has applied the writes of earlier tests.
         yield stream
 
 

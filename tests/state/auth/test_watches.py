@@ -61,6 +61,7 @@ def test_a_watch_without_read_permission_is_refused_and_its_stream_stays_open(si
 @pytest.mark.parametrize("number", range(3))
 def test_a_revoked_permission_cancels_only_the_watches_that_need_it(sides: list[Side], number: int) -> None:
     root, side = sides[0], sides[number]
+    side.api.get(b"b", metadata=side.shown("bob"))  # Wait until the node has applied the writes of earlier tests.
     with watching(side.api, side.shown("bob")) as stream:
         stream.send(watch(b"a", b"b"))
         stream.send(watch(b"b"))
