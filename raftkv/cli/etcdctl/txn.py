@@ -190,6 +190,8 @@ def parse_operation(line: str) -> RequestOp:
     match name:
         case "put":
             keys, options = _parse(kv.put, arguments, line)
+            if options.pop("ttl") is not None:
+                raise _invalid(f"invalid txn request: {line} (a txn cannot grant a lease; use --lease)")
             return RequestOp(request_put=requests.put_request(keys, **options))
         case "get":
             keys, options = _parse(kv.get, arguments, line)
