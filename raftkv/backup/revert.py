@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from raftkv.errors import NotFound
 from raftkv.net.caller import Caller
@@ -62,9 +62,16 @@ def keys_in(
         request.key, request.revision = page.kvs[-1].key + b"\0", request.revision or page.header.revision
 
 
-def pairs_of(
-    before: Iterable[KeyValue], after: Iterable[KeyValue]
-) -> Iterator[tuple[KeyValue | None, KeyValue | None]]:
+class _Keyed(Protocol):
+    @property
+    def key(self) -> bytes: ...
+
+
+_Before = TypeVar("_Before", bound=_Keyed)
+_After = TypeVar("_After", bound=_Keyed)
+
+
+def pairs_of(before: Iterable[_Before], after: Iterable[_After]) -> Iterator[tuple[_Before | None, _After | None]]:
     """Yield both versions of each key in two sorted sequences; None if one of them lacks the key."""
     others = iter(after)
     other = next(others, None)

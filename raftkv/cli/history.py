@@ -31,6 +31,7 @@ raftkv history --prefix config/                 list the revisions that changed 
 REVERT_EXAMPLES = """
 raftkv revert greeting 5                        restore the value of revision 5
 raftkv revert --prefix config/ 5                put back the keys that were deleted since revision 5
+raftkv revert --prefix config/ 5 --until 8      undo what revisions 6 to 8 did to these keys
 raftkv revert --prefix config/ '10m ago' --from s3://backups/raftkv
 """
 SHOWN_MAX = 60
@@ -64,6 +65,12 @@ def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> Non
 @flag("--force", help="Accept the archive of another cluster, and a state that is minutes older than the time.")
 @flag("--with-leases", help="Also put back keys whose lease is valid. Released locks are then held again.")
 @flag("--overwrite", help="Also put back the keys whose value has changed.")
+@click.option(
+    "--until",
+    type=Integer(minimum=1, what="a revision"),
+    metavar="REVISION",
+    help="Undo all changes up to this revision, also the creation of keys, and keep later ones. For an import.",
+)
 @flag("--dry-run", help="Only show what would be put back.")
 @flag("--yes", help="Do not ask for a confirmation.")
 def revert(
@@ -77,6 +84,7 @@ def revert(
     force: bool,
     with_leases: bool,
     overwrite: bool,
+    until: int | None,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -88,6 +96,14 @@ def revert(
     """
     if (timeline or force) and not archive:
         raise bad_arguments("--timeline and --force are allowed only with --from")
+    if until:
+        from raftkv.cli.keys.undo import undo
+
+        revision = Integer(minimum=1, what="a revision").convert(arguments[1], ctx.command.params[0], ctx)
+        if not prefix or archive or with_leases or until <= revision:
+            raise bad_arguments("--until needs --prefix and a revision after REVISION, and no --from or --with-leases")
+        undo(settings, arguments[0], revision, until, dry_run=dry_run, yes=yes)
+        return
     if prefix:
         from raftkv.cli.backup.reverting import revert_prefix
 

@@ -22,6 +22,8 @@ COMMANDS = {
     "get": Lazy("etcdctl.kv", "get", "Get a key or a range of keys."),
     "del": Lazy("etcdctl.kv", "delete", "Delete a key or a range of keys."),
     "ls": Lazy("keys.ls", "ls", "List one level of keys, like folders."),
+    "export": Lazy("keys.export", "export", "Print keys and their values as JSON Lines."),
+    "import": Lazy("keys.importing", "import_", "Store the keys of an export, a configuration file or a folder."),
     "history": Lazy("history", "history", "List the revisions of a key."),
     "revert": Lazy("history", "revert", "Restore the values that a key or a prefix had at a revision."),
     "txn": Lazy("etcdctl.txn", "txn", "Read a transaction from stdin, and apply it atomically."),
@@ -82,7 +84,7 @@ COMMANDS = {
 
 SECTIONS = {
     "Commands to start": "demo serve cluster version completion",
-    "Commands to use the store": "put get del ls txn watch history revert lease lock locks elect queue",
+    "Commands to use the store": "put get del ls export import txn watch history revert lease lock locks elect queue",
     "Commands to operate a cluster": "doctor member cluster-size tie-breaker move-leader backup snapshot data compaction "
     "defrag alarm auth user role cert migrate make-mirror downgrade",
     "Commands to look inside": "top why endpoint check drill",
@@ -92,13 +94,15 @@ SECTIONS = {
 # while they run.
 EXTRA_BY_MODULE = {
     "google": "cli",
+    "dotenv": "cli",
     "rich": "cli",
+    "tomlkit": "cli",
+    "yaml": "cli",
     "botocore": "server",
     "cryptography": "server",
     "jwt": "server",
     "lmdb": "server",
     "uvloop": "server",
-    "yaml": "server",
 }
 
 WRONG_PORT = "; this is not a port for clients: --endpoints needs 2379 by default, and 2380 is for members"

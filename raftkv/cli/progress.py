@@ -12,7 +12,14 @@ import click
 SHOWN_S: Final = 0.5
 REPORTED_S: Final = 10.0
 """Interval, in seconds, between two progress lines if stderr is not a terminal."""
+BAR_WIDTH: Final = 20
 _CLEAR: Final = "\r\x1b[K"
+
+
+def bar(what: str, done: int, total: int, *, unit: str = "keys") -> str:
+    """Return a progress line such as `writing [#####               ] 250 of 1,000 keys`."""
+    done = min(done, total)
+    return f"{what} [{'#' * (BAR_WIDTH * done // max(total, 1)):<{BAR_WIDTH}}] {done:,} of {total:,} {unit}"
 
 
 class Progress:

@@ -23,3 +23,8 @@ def json_field(name: str, data: bytes) -> str:
         return f'"{name}": {encode_basestring(data.decode())}'
     except UnicodeDecodeError:
         return f'"{name}_base64": "{b64encode(data).decode()}"'
+
+
+def counted(number: int, noun: str = "key") -> str:
+    """Return `1 key` or `2,000 keys`."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"

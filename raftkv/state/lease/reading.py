@@ -42,6 +42,7 @@ class LeaseReads:
                 TTL=_remaining_s(lease, leases),
                 grantedTTL=lease.ttl_s,
                 keys=leases.keys(lease.id) if request.keys else (),
+                countsStops=request.kind and leases.expiries.get(lease.id) is not None,
             )
 
     def list(self, caller: Caller = NOBODY) -> rpc_pb2.LeaseLeasesResponse:

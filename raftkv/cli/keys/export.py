@@ -1,0 +1,101 @@
+"""`raftkv export` prints the keys of one revision as JSON Lines."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import click
+
+from raftkv.cli.clients import client_of
+from raftkv.cli.exits import Failure
+from raftkv.cli.keys.spelling import counted, json_field
+from raftkv.cli.lazy import command, takes
+from raftkv.cli.options import Integer, Settings, wants_json
+from raftkv.cli.progress import Progress, bar
+from raftkv.errors import Compacted, RaftkvError
+from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.pb.key_ranges import prefix_end
+
+if TYPE_CHECKING:
+    from raftkv.cli.keys.stored import Stored
+    from raftkv.client.values import KeyValue
+
+EXAMPLES = """
+raftkv export > all.jsonl
+raftkv export app/ > app.jsonl                  only the keys that begin with app/
+raftkv export app/ --rev 120                    as they were at revision 120
+raftkv export app/ | jq -r .key
+raftkv export app/ | raftkv --endpoints 10.0.1.1:2379 import -
+"""
+
+
+@command("export", examples=EXAMPLES)
+@takes("[PREFIX]", "export command takes at most one argument, a prefix; redirect its output with > FILE")
+@click.option("--rev", type=Integer(), default="0", help="Revision at which the keys are read; 0: the latest revision.")
+def export(settings: Settings, arguments: tuple[str, ...], rev: int) -> None:
+    """Print the keys that begin with PREFIX as JSON Lines, all at one revision, for `raftkv import`.
+
+    Bytes that are not UTF-8 are in base64, and a key that expires has its remaining seconds. Keys of renewed leases,
+    such as locks, are left out. The counts go to stderr, as JSON with -w json.
+    """
+    from raftkv.cli.keys.records import INCOMPLETE
+
+    is_json = wants_json(settings)
+    try:
+        revision, counts = _export(settings, os.fsencode(arguments[0]) if arguments else b"", rev)
+    except (RaftkvError, KeyboardInterrupt) as error:
+        # An import must not take the lines so far for all keys, and prune the others.
+        with suppress(BrokenPipeError):
+            click.echo(json.dumps({INCOMPLETE: str(error) or "interrupted"}))
+        if isinstance(error, Compacted):
+            raise Failure("the revision of the export was compacted; export again, at a later revision") from None
+        raise
+    if is_json:
+        numbers = {name: counts[name] for name in ("exported", "renewed", "expired")}
+        click.echo(json.dumps({"revision": revision, **numbers}), err=True)
+        return
+    reasons = {"renewed": "of renewed leases", "expired": "whose lease has ended"}
+    left_out = "".join(f", left out {counted(counts[name])} {why}" for name, why in reasons.items() if counts[name])
+    click.echo(f"exported {counted(counts['exported'])} of revision {revision}{left_out}", err=True)
+
+
+def _export(settings: Settings, prefix: bytes, revision: int) -> tuple[int, Counter[str]]:
+    from raftkv.cli.keys.stored import Stored
+    from raftkv.client import calls
+
+    counts = Counter[str]()
+    with client_of(settings) as kv, Progress() as progress:
+        stored, done = Stored(kv), 0
+        request = calls.range_request(prefix=prefix, revision=revision)
+        request.count_only = True
+        whole = kv.sender.runner.perform(calls.range_page(request), kv.sender.timeout)
+        revision = revision or whole.revision
+        for page in stored.pages(prefix, prefix_end(prefix), revision):
+            lines = list(_lines(page, stored, counts))
+            sys.stdout.buffer.write("".join(lines).encode())
+            counts["exported"] += len(lines)
+            done += len(page)
+            if not sys.stdout.isatty():
+                progress.show(bar("exporting", done, whole.count))
+        sys.stdout.flush()
+    return revision, counts
+
+
+def _lines(page: Iterable[KeyValue], stored: Stored, left_out: Counter[str]) -> Iterator[str]:
+    for item in page:
+        expiry = ""
+        if item.lease:
+            if stored.is_renewed(item):
+                left_out["renewed"] += 1
+                continue
+            if (remaining_s := stored.remaining_s(item)) < 0:
+                left_out["expired"] += 1
+                continue
+            expiry = f', "ttl": {max(1, remaining_s)}' + (', "evictable": true' * (item.lease in EVICTABLE_LEASES))
+        yield f"{{{json_field('key', item.key)}, {json_field('value', item.value)}{expiry}}}\n"

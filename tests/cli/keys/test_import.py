@@ -1,0 +1,169 @@
+"""Exports, imports and their undo, with raftkv and with etcd."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+from raftkv import Client, connect
+from tests.cli.conftest import Command, Outcome, etcdctl
+from tests.server.process import servers_in
+
+pytestmark = pytest.mark.long
+
+
+def content(kv: Client) -> dict[bytes, bytes]:
+    return {item.key: item.value for item in kv.range()}
+
+
+def lines(**values: str) -> bytes:
+    return "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in values.items()).encode()
+
+
+def undo_of(done: Outcome) -> list[str]:
+    return shlex.split((done.out + done.err).decode().rpartition("with: raftkv ")[2])
+
+
+def test_text_bytes_and_ttls_survive_an_export_and_an_import(call: Command, kv: Client) -> None:
+    kv.put_many({b"a/text": 'gr\u00fc\u00df\n"x"\r\u2028', b"a/\xff": b"\0\xfe", b"a/empty": b""})
+    kv.put("a/ttl", "1", ttl=3600)
+    before = content(kv)
+
+    exported = call("export", "a/").out
+    assert json.loads(call("import", "-", "-w", "json", stdin=exported).out)["unchanged"] == 4
+    kv.delete(prefix="")
+    call("import", "-", stdin=exported)
+
+    assert "grüß".encode() in exported
+    assert content(kv) == before
+    assert (3400 < kv.time_to_live("a/ttl") <= 3600, kv.time_to_live("a/text")) == (True, None)
+
+
+def test_keys_of_renewed_leases_are_counted_and_neither_exported_nor_pruned(call: Command, kv: Client) -> None:
+    kv.put("a/plain", "1")
+    with kv.lock("a/lock", ttl=600), kv.register("a/web", "up", ttl=60):
+        exported = call("export", "-w", "json")
+        pruned = call("import", "-", "--prefix", "a/", "--prune", stdin=exported.out)
+
+        assert exported.out == b'{"key": "a/plain", "value": "1"}\n'
+        assert json.loads(exported.err)["renewed"] == 2
+        assert (pruned.out, kv.count()) == (b"0 created, 0 changed, 0 deleted, 1 unchanged, 2 left out\n", 3)
+
+
+def test_an_export_reads_one_revision_and_a_failed_one_cannot_be_imported(call: Command, kv: Client) -> None:
+    revision = kv.put("a", "old").revision
+    latest = kv.put("a", "new").revision
+    assert call("export", "--rev", str(revision)).out == lines(a="old")
+    kv.compact(latest)
+
+    failed = call("export", "--rev", str(revision))
+    refused = call("import", "-", stdin=lines(b="1") + failed.out)
+
+    assert (failed.code, refused.code, kv.count()) == (1, 3, 1)
+    assert b"line 2: the export that wrote this file has failed" in refused.err
+
+
+def test_a_small_import_is_one_revision_and_its_last_line_undoes_it(call: Command, kv: Client, raftkv: Command) -> None:
+    kv.put_many({"app/same": "1", "app/mode": "blue", "apple": "1"})
+    revision = kv.put("app/old", "1", ttl=3600).revision
+    before, file = content(kv), b"same: 1\nmode: green\ndb: {port: 010}\n"
+
+    dry = call("import", "-", "--prefix", "app", "--prune", "--dry-run", stdin=file)
+    done = call("import", "-", "--prefix", "app", "--prune", stdin=file)
+
+    assert dry.out.decode().splitlines() == [
+        *("+ app/db/port = 010", "~ app/mode = green (was blue)", "- app/old = 1"),
+        "dry run: 1 created, 1 changed, 1 deleted, 1 unchanged",
+    ]
+    assert content(kv) == {b"app/same": b"1", b"app/mode": b"green", b"app/db/port": b"010", b"apple": b"1"}
+    assert [item.name for item in kv.range() if item.mod_revision == revision + 1] == ["app/db/port", "app/mode"]
+    assert raftkv(*undo_of(done)).code == 0
+    assert (content(kv), kv.time_to_live("app/old") > 0) == (before, True)
+
+
+def test_the_undo_of_a_large_import_keeps_later_changes(call: Command, kv: Client, raftkv: Command) -> None:
+    kv.put_many({f"-k{number}": "old" for number in range(0, 1000, 2)})
+    before = content(kv)
+
+    done = call("import", "-", stdin=lines(**{f"-k{number}": "new" for number in range(1000)}))
+    assert done.out.startswith(b"500 created, 500 changed, 0 deleted, 0 unchanged, in 8 transactions")
+    kv.put_many({"-k1": "later", "-k2": "later", "-kx": "later"})
+
+    assert b"2 left out" in raftkv(*undo_of(done)).out
+    assert content(kv) == before | dict.fromkeys([b"-k1", b"-k2", b"-kx"], b"later")
+
+
+def test_a_dry_run_lists_its_differences_as_json(call: Command, kv: Client) -> None:
+    kv.put("a", b"\xff")
+
+    answer = json.loads(call("import", "-", "--dry-run", "-w", "json", stdin=lines(a="1", b="")).out)
+
+    assert answer["differences"] == [{"key": "a", "value": "1", "old_base64": "/w=="}, {"key": "b", "value": ""}]
+    assert content(kv) == {b"a": b"\xff"}
+
+
+def test_the_json_of_etcdctl_is_copied_to_another_prefix_without_leased_keys(
+    call: Command, kv: Client, endpoint: str, needs_etcd: None
+) -> None:
+    kv.put_many({"a/x": b"\xff", "a/empty": ""})
+    kv.put("a/ttl", "1", ttl=600)
+    file = etcdctl("--endpoints", endpoint, "get", "--prefix", "a/", "-w", "json").out
+
+    assert b"1 left out" in call("import", "-", "--strip-prefix", "a/", "--prefix", "b:", stdin=file).out
+    assert {item.key: item.value for item in kv.range(prefix="b")} == {b"b:x": b"\xff", b"b:empty": b""}
+
+
+@pytest.mark.parametrize(
+    ("file", "flags", "error"),
+    [
+        (lines(**{f"k{n}": "" for n in range(300)}) + b"oops\n", "", "line 301: invalid JSON"),
+        (lines(a="1", b="1") + lines(a="2"), "", "line 3: the key a already has another value in line 1"),
+        (b'{"a/b": 1,\n"a": {"b": 2}}', "", "line 2: the key a/b already has"),
+        (lines(a="1", **{"": "1"}), "", "line 2: a key is empty"),
+        (lines(a="1", z="x" * 1_600_000), "", "line 2: z has 1,600,001 bytes"),
+        (lines(a="1", z="x" * 5_000_000), "", "line 2: z has 5,000,001 bytes"),
+        (lines(a="1"), "--prune", "--prune needs a --prefix"),
+        (b"# nothing\n", "--prune --prefix p/", "--prune would delete all"),
+        (lines(**{"p/a": "1", "q/a": "1"}), "--prune --prefix p/", "line 2: q/a does not begin with p/"),
+        (lines(a="1"), "--strip-prefix p/", "line 1: a does not begin with p/"),
+    ],
+    ids=lambda value: "" if isinstance(value, bytes) else None,
+)
+def test_a_bad_import_writes_nothing(call: Command, kv: Client, file: bytes, flags: str, error: str) -> None:
+    kv.put("p/kept", "1")
+
+    refused = call("import", "-", *flags.split(), stdin=file)
+
+    assert (refused.code != 0, refused.err.count(b"\n"), content(kv)) == (True, 1, {b"p/kept": b"1"})
+    assert error in refused.err.decode()
+
+
+def test_an_import_that_fails_halfway_says_what_it_wrote_and_can_be_undone(raftkv: Command, tmp_path: Path) -> None:
+    with servers_in(tmp_path) as servers:
+        endpoint = servers.start("--max-txn-ops", "50").ready().endpoint
+        setup = ["role add r", "role grant-permission r read k --prefix", "role grant-permission r write k k0500"]
+        for line in [*setup, "user add ann:pw", "user grant-role ann r", "user add root:pw", "auth enable"]:
+            assert raftkv("--endpoints", endpoint, *line.split()).code == 0
+        file = lines(**{f"k{number:04}": "1" for number in range(600)})
+
+        failed = raftkv("--endpoints", endpoint, "--user", "ann:pw", "import", "-", stdin=file)
+
+        with connect(endpoint, user="root", password="pw") as kv:
+            assert f"written: {kv.count()} of 600 changes;" in failed.err.decode()
+            assert (failed.code, kv.count() > 0, b"pw" in failed.err) == (1, True, False)
+            assert raftkv("--password", "pw", *undo_of(failed)).code == 0
+            assert kv.count() == 0
+
+
+def test_raftkv_exports_short_ttls_and_keeps_keys_evictable(raftkv: Command, tmp_path: Path) -> None:
+    with servers_in(tmp_path) as servers:
+        at = "--endpoints", servers.start().ready().endpoint
+        raftkv(*at, "put", "a", "1", "--ttl", "1m")
+        raftkv(*at, "import", "-", stdin=b'{"key": "b", "value": "1", "ttl": 60, "evictable": true}')
+
+        found = [json.loads(line) for line in raftkv(*at, "export").out.splitlines()]
+
+    assert [(0 < one["ttl"] <= 60, one.get("evictable")) for one in found] == [(True, None), (True, True)]
