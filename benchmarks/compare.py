@@ -23,6 +23,7 @@ from benchmarks.harness.systems import note
 from benchmarks.harness.verdicts import SAME_BELOW, Ratio, Verdict, of_counts
 from benchmarks.hiccups.rows import ROWS
 from benchmarks.soak.report import TITLES
+from benchmarks.work.profiled_node import TOTALS
 
 SIDES: Final = ("raftkv", "release")
 PAIRS_MAX: Final = 15
@@ -68,6 +69,10 @@ def _jobs(result: Json) -> Samples:
     return ((title, result["raftkv"][name]) for name, title in JOBS.items())
 
 
+def _work(result: Json) -> Samples:
+    return ((f"{kind}: {title}", row[name]) for kind, row in result["rows"].items() for name, title in TOTALS.items())
+
+
 def _sustained(result: Json) -> Samples:
     names = ("per_s", "p99_ms", "quiet_put_p99_ms", "node_cpu_us", "private_mib", "refused", "errors")
     return ((TITLES[name], row["raftkv"]) for name, row in result["medians"]["put"].items() if name in names)
@@ -107,6 +112,9 @@ PARTS: Final = {
         "failover --brief --load=idle --rounds=1 " + each("--fault", "kill sigstop cut-peers"),
         each("--fault", "sigterm disk-stall"),
         "",
+    ),
+    "work": Part(
+        _work, "work", "--requests=10", "--requests=10 " + each("--kind", "get compare-and-put"), pairs=(3, 3)
     ),
     "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2"),
     "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2"),

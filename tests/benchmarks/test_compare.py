@@ -92,9 +92,8 @@ def test_the_report_ends_with_worse_rows_and_failed_runs(monkeypatch):
 
 @pytest.mark.long
 def test_todays_benchmarks_can_be_imported_with_the_last_release():
-    names = (
-        "hiccups.play failover.__main__ soak.__main__ ordinary.steady ordinary.workers ordinary.counted_node job_queue"
-    )
+    names = "hiccups.play failover.__main__ soak.__main__ ordinary.steady ordinary.workers ordinary.counted_node"
+    names += " job_queue work.__main__"
     program = "".join(f"import benchmarks.{name}; " for name in names.split()) + "import raftkv; print(raftkv.__file__)"
 
     with release_environment() as environment:
