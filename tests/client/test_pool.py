@@ -9,8 +9,11 @@ import pytest
 from raftkv import Limits
 from raftkv.client.transport import pool as pool_module
 from raftkv.client.transport.access import Access
+from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.pool import Pool
+from tests.client.fakes import FakeStore
 from tests.support import WAIT_S
 
 
@@ -35,3 +38,28 @@ async def test_the_first_of_several_endpoints_that_connect_together_is_used(monk
     assert connection is not None
     assert connection.address == addresses[0]
     await pool.close()
+
+
+async def test_a_connection_that_succeeds_after_the_pool_was_closed_is_closed_too(
+    store: FakeStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A waiter for a lock connects on its own task, which ends only after its client is closed."""
+    channel = await Channel.connect(store.address, None)
+    pool = Pool(Access((store.address,)), Limits(connect_timeout_s=WAIT_S, stall_s=WAIT_S))
+
+    async def dial(*_: object) -> Channel:
+        await pool.close()
+        return channel
+
+    monkeypatch.setattr(Access, "dial", dial)
+
+    assert await pool.connect() is None
+    assert channel.is_gone
+
+
+async def test_a_closed_pool_does_not_connect(store: FakeStore) -> None:
+    pool = Pool(Access((store.address,)), Limits())
+    await pool.close()
+
+    with pytest.raises(CallFailed, match="the client is closed"):
+        await pool.connect()

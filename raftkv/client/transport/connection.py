@@ -24,7 +24,7 @@ from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.interface import GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
-from raftkv.client.transport.outcomes import CallFailed, failure_of, unreadable
+from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Code, Outcome
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
@@ -69,6 +69,7 @@ class Connection:
         self.unary_calls_in_flight = 0
         self.write_count = 0
         self.retired = False
+        self._is_closed = False
         self._access = access
         self._channels: list[GrpcChannel] = []
         """All channels to the server. The connection counts as open as long as the first one is."""
@@ -102,11 +103,19 @@ class Connection:
     async def connect(self) -> bool:
         """Connect. Returns False if the server refused the connection. The caller must limit the time to connect."""
         try:
-            self._channels.append(await self._access.dial(self.address))
+            self._channels.append(await self._dial())
         except NotConnected as error:
             self.refusal = str(error)
             return False
         return True
+
+    async def _dial(self) -> GrpcChannel:
+        """Open a channel, or raise NotConnected. Another task might close this connection meanwhile."""
+        channel = await self._access.dial(self.address)
+        if self._is_closed:
+            await channel.close()
+            raise NotConnected(CLOSED.message)
+        return channel
 
     def call_at_end(self, function: Callable[[], None]) -> None:
         """Call a function when `is_ready` becomes false. It replaces an earlier one. grpcio reports no such event."""
@@ -262,7 +271,7 @@ class Connection:
             if channel is None:
                 try:
                     async with asyncio.timeout(_CONNECT_S):
-                        channel = await self._access.dial(self.address)
+                        channel = await self._dial()
                 except (NotConnected, TimeoutError):
                     raise CallFailed(failure_of(_FULL)) from None
                 self._channels = [one for one in self._channels if not one.is_gone] + [channel]
@@ -272,7 +281,7 @@ class Connection:
 
     async def close(self) -> None:
         """Close the connection, and cancel its calls."""
-        self.retired = True
+        self.retired = self._is_closed = True
         for stream in self._streams:
             stream.close()
         await asyncio.gather(*(channel.close() for channel in self._channels))

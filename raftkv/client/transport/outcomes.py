@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -127,6 +127,9 @@ class Failure:
         is_of_this_copy = self.message.startswith(_OURS) or is_about_login(self.message)
         is_of_the_state = self.code in _ANSWERS and not is_of_this_copy
         return Outcome.UNKNOWN if operation.in_doubt and not is_of_the_state else self.outcome
+
+
+CLOSED: Final = Failure(Code.UNAVAILABLE, "the client is closed", Outcome.NOT_APPLIED)
 
 
 class CallFailed(Exception):

@@ -19,7 +19,7 @@ from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, T
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.outcomes import CallFailed, too_late
+from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
 
@@ -49,6 +49,7 @@ class Pool:
         self._next = 0
         self._open: set[Connection] = set()
         self._closing: set[asyncio.Task[None]] = set()
+        self._is_closed = False
 
     @property
     def trouble(self) -> str:
@@ -108,14 +109,20 @@ class Pool:
             await self._abandon(attempts)
 
     def open(self, address: str) -> Connection:
-        """Create a connection for the caller to connect. It is closed with the pool, or when retired and idle."""
+        """Create a connection for the caller to connect. It is closed with the pool, or when retired and idle.
+
+        Raises:
+            CallFailed: the pool is closed.
+        """
+        if self._is_closed:
+            raise CallFailed(CLOSED)
         connection = Connection(address, self._access, self.silence)
         self._open.add(connection)
         return connection
 
     async def close(self) -> None:
         """Close every connection, and cancel its calls."""
-        self.current = None
+        self.current, self._is_closed = None, True
         for connection in list(self._open):
             self._close_later(connection)
         await asyncio.gather(*self._closing)
