@@ -42,7 +42,26 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
+        gc.collect()
+        gc.freeze()
         gc.enable()
+
+
+def pytest_sessionfinish() -> None:
+    """Let pytest's last garbage collection find what the fixtures of modules and packages have left open."""
+    gc.unfreeze()
+
+
+@pytest.fixture(autouse=True)
+def garbage_collected(request: pytest.FixtureRequest) -> Iterator[None]:
+    """An unclosed socket or a coroutine that never ran fails the test that has left it, and not a later one.
+
+    The collection is fast because it skips the frozen objects, which existed before the test.
+    """
+    yield
+    request.node.funcargs.clear()  # The values of the other fixtures, which have ended.
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)
